@@ -1,44 +1,19 @@
-//! The Flotilla server as a library: `run` is one node, a future over three seams.
-//! docs/development.md lists the rooms and what each may import.
-//! Never a static, never a global: many nodes live in one process in the simulation.
+//! The Flotilla server as a library: the core with all its doors (ADR 026). `run` is one node, a future over three
+//! seams. Only assembles, and gives each part its public path.
 #![forbid(unsafe_code)]
 
-pub mod access;
-pub mod actors;
-pub mod admin;
-pub mod amqp;
-pub mod backup;
-pub mod base;
-#[cfg(feature = "rocks")]
-pub mod bench;
 #[cfg(feature = "rocks")]
 pub mod cli;
-#[cfg(feature = "rocks")]
-pub mod client;
-pub mod cluster;
-pub mod config;
-pub mod console;
-pub mod cursors;
-#[cfg(test)]
-mod golden_tests;
-pub mod groups;
-pub mod kafka;
-pub mod listening;
-pub mod log;
-pub mod metrics;
-pub mod monitor;
-pub mod nats;
-pub mod peer;
-pub mod queues;
-pub mod redis;
-pub mod rooms;
-pub mod router;
 pub mod run;
-pub mod seams;
-mod services;
-pub mod subjects;
-pub mod tasks;
-pub mod telemetry;
-mod throttle;
 
-pub use run::{Addresses, Error, Node, run};
+#[cfg(feature = "rocks")]
+pub use node_cli::{bench, client};
+pub use node_core::{
+    access, actors, backup, base, cluster, config, cursors, groups, listening, log, metrics, monitor, peer, queues,
+    rooms, router, seams, subjects, tasks, telemetry,
+};
+pub use run::{Addresses, DOORS, Error, Node, run};
+pub use {
+    node_admin as admin, node_amqp as amqp, node_console as console, node_kafka as kafka, node_nats as nats,
+    node_redis as redis,
+};

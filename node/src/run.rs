@@ -1,100 +1,20 @@
-//! One node from start to stop: opens the store, binds the listeners, finds its cluster, runs the actors, serves.
-//! Owns the order of starting and of stopping. A future without statics: the simulation runs many in one process.
-mod background;
-mod doors;
-mod membership;
-mod parts;
-#[cfg(test)]
-mod tests;
-
+//! A node with all doors. Programs are written against these functions, so their signatures never change.
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
 use model::GroupId;
-use tokio::sync::{Mutex, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use node_core::Doors;
+use node_core::config::{Config, Extras};
+use node_core::rooms::Rooms;
+use node_core::seams::Seams;
+pub use node_core::{Addresses, Error};
 
-use crate::actors::Tree;
-use crate::cluster::bootstrap::Ports;
-use crate::config::{Config, Extras};
-use crate::peer::memory;
-use crate::rooms::Rooms;
-use crate::seams::{Seams, Stop, Stopper};
-use crate::tasks::Tasks;
-
-/// How often a stopping node transfers leaderships again while it answers its last requests.
-const LEAVE_AGAIN: Duration = Duration::from_millis(100);
-
-/// Why a node does not start, or stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The data folder cannot be used; the text says what to do.
-    #[error(transparent)]
-    Storage(#[from] storage::Error),
-    /// A listener cannot be bound.
-    #[error("cannot listen for {what} on {address}: {error}")]
-    Bind { what: &'static str, address: SocketAddr, error: std::io::Error },
-    /// Founding or joining failed for good.
-    #[error("cannot take part in a cluster: {0}")]
-    Bootstrap(String),
-    /// The disk failed while running: nothing was acknowledged that is not on a majority.
-    #[error("the node stopped because its store failed: {0}")]
-    StoreFailed(String),
-    /// A background task has panicked or ended, or found that the node cannot go on. The text names it.
-    #[error("{0}")]
-    Internal(String),
-    #[error("tls.certificate, tls.key or tls.client_ca: {0}")]
-    Certificate(#[from] crate::seams::tls::Error),
-}
-
-/// Where a running node listens.
-#[derive(Clone, Copy, Debug)]
-pub struct Addresses {
-    pub kafka: SocketAddr,
-    pub admin: SocketAddr,
-    pub peer: SocketAddr,
-    pub amqp: Option<SocketAddr>,
-}
-
-impl Addresses {
-    fn log_start(&self, config: &Config, extras: &Extras) {
-        let Self { kafka, admin, peer, amqp } = self;
-        let amqp = amqp.map(tracing::field::display);
-        let redis = extras.redis.bind.map(tracing::field::display);
-        let nats = extras.nats.bind.map(tracing::field::display);
-        let version = env!("CARGO_PKG_VERSION");
-        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, nats, %admin, %peer, "flotilla starts");
-    }
-
-    fn ports(&self) -> Ports {
-        Ports {
-            kafka: self.kafka.port(),
-            admin: self.admin.port(),
-            peer: self.peer.port(),
-            amqp: self.amqp.map(|at| at.port()),
-        }
-    }
-}
-
-/// A node that runs. Dropping it without [`Node::stop`] is a crash.
-pub struct Node {
-    rooms: Rooms,
-    addresses: Addresses,
-    redis_address: Option<SocketAddr>,
-    nats_address: Option<SocketAddr>,
-    /// Stops the client listeners; the peer listener must run longer.
-    stopper: Stopper,
-    peers_stopper: Stopper,
-    serving: JoinSet<()>,
-    background: JoinSet<()>,
-    membership: AbortHandle,
-    /// Why `membership` has ended.
-    membership_error: oneshot::Receiver<Error>,
-    engine: Arc<dyn storage::Engine>,
-    tree: Arc<Mutex<Option<Tree>>>,
-}
+pub const DOORS: Doors = Doors {
+    admin: Some(|context| node_admin::door(context, node_console::routes())),
+    kafka: Some(node_kafka::door),
+    redis: Some(node_redis::door),
+    nats: Some(node_nats::door),
+    amqp: Some(node_amqp::door),
+};
 
 /// Runs a node until `stop` ends, then stops it cleanly.
 ///
@@ -104,177 +24,52 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
     Node::start(config, seams).await?.run_until(stop).await
 }
 
+/// A node that runs; [`node_core::Node`] describes its methods. Dropping it without [`Node::stop`] is a crash.
+pub struct Node(node_core::Node);
+
 impl Node {
-    /// Starts a node; it finds its cluster in the background and serves HTTP meanwhile.
-    ///
-    /// # Errors
-    /// The data folder or a listener cannot be used.
     pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
         Self::start_with(config, Extras::default(), seams).await
     }
 
     /// Like [`Self::start`], with certificate files, a fixed token, or listeners for Redis and NATS.
-    ///
-    /// # Errors
-    /// The data folder, a listener or a certificate cannot be used.
     pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
-        let mut extras = extras.into();
-        let doors::Listeners { doors, peer, addresses } = doors::bind(&config, &mut extras, seams.net.as_ref()).await?;
-        let redis_address = extras.redis.bind;
-        let nats_address = extras.nats.bind;
-        addresses.log_start(&config, &extras);
-        let tasks = Tasks::default();
-        let (stopper, stop) = Stop::channel();
-        let (peers_stopper, peers_stop) = Stop::channel();
-
-        let store = parts::open_store(&config, &seams)?;
-        let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
-        let parts = parts::build_rooms(config, extras, &seams, store, peers, &tasks, addresses)?;
-        let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
-        let serving = doors::serve_doors(&parts.rooms, doors, &stop);
-
-        let rooms = parts.rooms.clone();
-        let engine = parts.engine.clone();
-        let tree = Arc::default();
-        let (report, membership_error) = oneshot::channel();
-        let living = membership::live(parts, Arc::clone(&tree), stop, report);
-        let membership = tokio::spawn(tasks.endless("membership", living)).abort_handle();
-
-        Ok(Self {
-            rooms,
-            addresses,
-            redis_address,
-            nats_address,
-            stopper,
-            peers_stopper,
-            serving,
-            background,
-            membership,
-            membership_error,
-            engine,
-            tree,
-        })
+        node_core::Node::start(config, extras.into(), seams, DOORS).await.map(Self)
     }
 
-    /// Runs until `stop` ends, then stops cleanly.
-    ///
-    /// # Errors
-    /// The store or one of the background tasks failed.
-    pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let ended = tokio::select! {
-            biased;
-            error = self.failed() => Err(error),
-            () = stop => Ok(()),
-        };
-
-        match &ended {
-            Ok(()) => self.stop().await,
-            // A clean shutdown would wait for the store or the task that has failed.
-            Err(_) => self.kill().await,
-        }
-        ended
+    pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
+        self.0.run_until(stop).await
     }
 
-    /// Where the Redis listener is bound, if there is one.
     pub fn redis_address(&self) -> Option<SocketAddr> {
-        self.redis_address
+        self.0.redis_address()
     }
 
-    /// Where the NATS listener is bound, if there is one.
     pub fn nats_address(&self) -> Option<SocketAddr> {
-        self.nats_address
+        self.0.nats_address()
     }
 
     pub fn rooms(&self) -> &Rooms {
-        &self.rooms
+        self.0.rooms()
     }
 
     pub fn addresses(&self) -> Addresses {
-        self.addresses
+        self.0.addresses()
     }
 
-    /// Makes one partition's actor panic: fault drills and tests.
     pub async fn panic(&self, group: GroupId) {
-        if let Some(tree) = &*self.tree.lock().await {
-            tree.panic(group);
-        }
+        self.0.panic(group).await;
     }
 
-    /// Ends when the node cannot go on, and says why. Cancel safe.
     pub async fn failed(&mut self) -> Error {
-        let reason = self.rooms.tasks.failed().await;
-        self.membership_error.try_recv().unwrap_or_else(|_| Error::Internal(reason.to_owned()))
+        self.0.failed().await
     }
 
-    /// Ends at once, as a crash would: no request is answered and nothing is closed.
-    pub async fn kill(mut self) {
-        self.peers_stopper.stop();
-        self.stopper.stop();
-        self.membership.abort();
-        if let Some(tree) = self.tree.lock().await.take() {
-            tree.kill();
-        }
-        self.serving.shutdown().await;
-        self.background.shutdown().await;
+    pub async fn kill(self) {
+        self.0.kill().await;
     }
 
-    /// Stops cleanly, in this order: readiness, leaderships, client connections, Raft groups, the store.
-    pub async fn stop(mut self) {
-        self.rooms.stop();
-        // Wait for a round of heartbeats. If the other nodes are stopping too, no leadership is transferred, and the
-        // leaders resume after the restart.
-        sleep(self.rooms.config().raft.node_heartbeat * 3 / 2).await;
-        self.let_clients_go().await;
-
-        self.membership.abort();
-        let tree = self.tree.lock().await.take();
-        let led = match tree {
-            Some(tree) => tree.stop().await,
-            None => None,
-        };
-        self.peers_stopper.stop();
-        self.background.shutdown().await;
-
-        let in_order = led.is_some();
-        let engine = self.engine.as_ref();
-        if let Some(led) = led
-            && let Err(error) = memory::write(self.rooms.peers.directory(), engine)
-                .and_then(|()| storage::identity::note_clean_shutdown(engine, led))
-        {
-            tracing::warn!(%error, "the data folder does not say that the node stopped in order: its partitions will elect leaders");
-        }
-        tracing::info!(in_order, "the node has stopped");
-    }
-
-    /// Transfers leaderships, closes the listeners and answers the requests already read. Leaderships won meanwhile are
-    /// transferred too, since clients cannot reach this node.
-    async fn let_clients_go(&mut self) {
-        let tree = self.tree.lock().await;
-        let leave = async || {
-            if let Some(tree) = &*tree {
-                tree.leave().await;
-            }
-        };
-        leave().await;
-        self.stopper.stop();
-
-        let answered = async { while self.serving.join_next().await.is_some() {} };
-        let leaving = async {
-            loop {
-                sleep(LEAVE_AGAIN).await;
-                leave().await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = answered => {}
-            () = leaving => {}
-        }
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.membership.abort();
+    pub async fn stop(self) {
+        self.0.stop().await;
     }
 }

@@ -20,6 +20,13 @@ fn logged(servers: &mut Servers, id: u32, words: &str) {
 }
 
 #[test]
+fn the_log_and_its_filter_name_a_module_by_its_public_path() {
+    let mut servers = Servers::new(1, &["log.level=error,node::run=info", "log.format=json"]);
+    servers.start(1);
+    logged(&mut servers, 1, r#""target":"node::run""#);
+}
+
+#[test]
 fn a_node_that_finds_no_cluster_says_why() {
     let mut servers = Servers::new(3, &[]);
     servers.start(1);

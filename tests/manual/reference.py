@@ -87,7 +87,7 @@ def settings() -> str:
 
 
 def metrics() -> str:
-    files = [REPOSITORY / "node/src/metrics.rs", *REPOSITORY.glob("node/src/metrics/*.rs")]
+    files = [REPOSITORY / "node/core/src/metrics.rs", *REPOSITORY.glob("node/core/src/metrics/*.rs")]
     source = "".join(file.read_text() for file in files)
     registered = set(re.findall(r'\.register(?:_with_unit)?\(\s*"(\w+)"', source))
     # By name: the type, the labels and the meaning.

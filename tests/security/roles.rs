@@ -153,16 +153,16 @@ fn served(site: &Site) -> Vec<String> {
         routes.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
     }
 
-    let source = repository().join("node/src");
+    let source = repository().join("node");
     let read = |file: &str| fs::read_to_string(source.join(file)).expect(file);
-    for (path, handlers) in quoted_after(".route(", &read("admin/management.rs")) {
+    for (path, handlers) in quoted_after(".route(", &read("admin/src/management.rs")) {
         let methods = ["get", "put", "post", "delete"].into_iter().filter(|one| handlers.contains(&format!("{one}(")));
         routes.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
     }
-    for (page, _) in quoted_after(" page(", &read("console/pages.rs")) {
+    for (page, _) in quoted_after(" page(", &read("console/src/pages.rs")) {
         routes.push(if page.is_empty() { "GET /".to_owned() } else { format!("GET /console/{page}") });
     }
-    for (action, _) in quoted_after(" name: ", &text_below(&source.join("console/actions"))) {
+    for (action, _) in quoted_after(" name: ", &text_below(&source.join("console/src/actions"))) {
         routes.push(format!("POST /console/{action}"));
     }
     routes

@@ -2,24 +2,36 @@
 
 use std::process::Command;
 
-use crate::tree::Tree;
+use crate::tree::{ROOMS_OF_CLI, Source, Tree};
 
-/// crate -> the crates of ours that it may name.
+/// What a leaf stands on. No door is among these, so the compiler keeps the doors apart.
+const BELOW_LEAVES: &[&str] = &["model", "wire", "node/core"];
+
+/// Each crate's folder, and the folders of the crates that it may depend on. A folder includes those below it.
 const CRATES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("wire", &[]),
     ("storage", &["model"]),
     ("raft", &["model", "storage"]),
-    ("node", &["model", "wire", "storage", "raft"]),
+    ("node/core", &["model", "wire", "storage", "raft"]),
+    ("node/kafka", BELOW_LEAVES),
+    ("node/amqp", BELOW_LEAVES),
+    ("node/redis", BELOW_LEAVES),
+    ("node/nats", BELOW_LEAVES),
+    ("node/admin", BELOW_LEAVES),
+    ("node/console", BELOW_LEAVES),
+    // The commands read `/v1` with the types that wrote it.
+    ("node/cli", &["model", "wire", "storage", "raft", "node/core", "node/admin"]),
+    ("node", &["model", "node"]),
     ("node/embedded", &["model", "wire", "storage", "node"]),
-    ("sim", &["model", "wire", "storage", "raft", "node", "node/embedded"]),
+    ("sim", &["model", "wire", "storage", "raft", "node"]),
     ("tests", &[]),
 ];
 
 /// What every other room of `node` may import. Among themselves, these know only `config`.
 const GROUND: &[&str] = &["config", "metrics", "seams", "tasks", "telemetry", "throttle"];
 
-/// Each room of `node`, and the rooms that it may import besides.
+/// Each room of the core and each leaf, and the rooms that it may import besides.
 const ROOMS: &[(&str, &[&str])] = &[
     ("config", &[]),
     ("metrics", &[]),
@@ -49,20 +61,19 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("admin", &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("client", &[]),
-    ("bench", &["client", "cli", "cluster", "admin"]),
-    // The commands read `/v1` with the types that wrote it.
-    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "admin"]),
+    ("bench", &["client", "cluster"]),
+    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues"]),
 ];
 
 /// A dependency, and the only places that may name it.
 const OWNERS: &[(&str, &[&str])] = &[
     // The log filter names one of this dependency's modules in a string.
-    ("openraft", &["raft/", "node/src/config/log_filter.rs"]),
+    ("openraft", &["raft/", "node/core/src/config/log_filter.rs"]),
     ("rocksdb", &["storage/"]),
     ("bincode", &["storage/"]),
-    ("ractor", &["node/src/actors", "node/src/lib.rs"]),
-    ("rustls", &["node/src/seams/tls/"]),
-    ("rcgen", &["node/src/seams/tls/"]),
+    ("ractor", &["node/core/src/actors"]),
+    ("rustls", &["node/core/src/seams/tls/"]),
+    ("rcgen", &["node/core/src/seams/tls/"]),
     ("turmoil", &["sim/"]),
     ("kacrab_protocol", &["wire/"]),
 ];
@@ -73,10 +84,10 @@ pub fn crates(tree: &Tree) -> Vec<String> {
         let manifest = tree.text(&format!("{name}/Cargo.toml"));
         let dependencies = manifest.split("[dependencies]").nth(1).unwrap_or_default();
         let dependencies = dependencies.split("\n[").next().unwrap_or_default();
-        for (other, _) in CRATES.iter().filter(|(other, _)| !allowed.contains(other)) {
-            let named = dependencies
-                .lines()
-                .any(|line| line.split(['.', '=', ' ']).next().is_some_and(|dependency| dependency == *other));
+        for (other, _) in CRATES.iter().filter(|(other, _)| !allowed.iter().any(|folder| other.starts_with(folder))) {
+            let named = dependencies.lines().any(|line| {
+                line.split(['.', '=', ' ']).next().is_some_and(|dependency| dependency == other.replace('/', "-"))
+            });
             if named {
                 violations.push(format!("{name}/Cargo.toml: {name} must not depend on {other}"));
             }
@@ -87,26 +98,27 @@ pub fn crates(tree: &Tree) -> Vec<String> {
 
 pub fn rooms(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    for source in tree.sources.iter().filter(|source| source.path.starts_with("node/src/")) {
-        let inside = source.path.trim_start_matches("node/src/");
-        let room = inside.split(['/', '.']).next().unwrap_or_default();
-        let Some((_, allowed)) = ROOMS.iter().find(|(name, _)| *name == room) else { continue };
-        if source.is_test() {
-            continue;
-        }
-        let is_ground = |other: &&str| GROUND.contains(other) && (!GROUND.contains(&room) || *other == "config");
-        for (other, _) in
-            ROOMS.iter().filter(|(other, _)| *other != room && !allowed.contains(other) && !is_ground(other))
-        {
+    for (room, allowed) in ROOMS {
+        let is_ground = |other: &str| GROUND.contains(&other) && (!GROUND.contains(room) || other == "config");
+        let others = ROOMS.iter().map(|(other, _)| *other);
+        let banned: Vec<_> =
+            others.filter(|other| other != room && !allowed.contains(other) && !is_ground(other)).collect();
+
+        for source in tree.room(room) {
             for (number, line) in source.text.lines().enumerate() {
-                let path = format!("crate::{other}");
-                if line.contains(&format!("{path}::")) || line.contains(&format!("{path};")) {
+                for other in banned.iter().filter(|other| imports(source, line, other)) {
                     violations.push(format!("{}:{}: {room} must not import {other}", source.path, number + 1));
                 }
             }
         }
     }
     violations
+}
+
+fn imports(source: &Source, line: &str, room: &str) -> bool {
+    let home = if ROOMS_OF_CLI.contains(&room) { "node/cli/" } else { "node/core/" };
+    let root = if source.path.starts_with(home) { "crate" } else { "node_core" };
+    line.contains(&format!("{root}::{room}::")) || line.contains(&format!("{root}::{room};"))
 }
 
 pub fn owners(tree: &Tree) -> Vec<String> {
@@ -128,6 +140,7 @@ pub fn linked(tree: &Tree) -> Vec<String> {
     for (package, banned) in [
         ("sim", "librocksdb-sys"),
         ("sim", "ring"),
+        ("sim", "axum"),
         ("flotilla", "turmoil"),
         ("flotilla", "amq-protocol"),
         ("flotilla-embedded", "tikv-jemalloc"),
@@ -156,8 +169,23 @@ pub fn explained(tree: &Tree) -> Vec<String> {
         .lines()
         .filter_map(|line| line.split([' ', '=', '.']).next())
         .filter(|name| !name.is_empty() && !name.starts_with('#'))
-        .filter(|name| !CRATES.iter().any(|(ours, _)| ours == name))
+        .filter(|name| !CRATES.iter().any(|(ours, _)| ours.replace('/', "-") == *name))
         .filter(|name| !explained.contains(&format!("`{name}`")))
         .map(|name| format!("docs/dependencies.md: no line on `{name}`"))
         .collect()
+}
+
+/// A package that the profile does not name would be optimised like a dependency, with each change.
+pub fn profiled(tree: &Tree) -> Vec<String> {
+    let workspace = tree.text("Cargo.toml");
+    let profile =
+        workspace.split("\n[").find(|section| section.starts_with("profile.dev.package]")).unwrap_or_default();
+    let mut violations = Vec::new();
+    for (folder, _) in CRATES {
+        let package = folder.replace("node", "flotilla").replace('/', "-");
+        if !profile.contains(&format!("\n{package} = ")) {
+            violations.push(format!("Cargo.toml: profile.dev.package does not name {package}"));
+        }
+    }
+    violations
 }

@@ -1,37 +1,28 @@
-//! A door calls the entries of the rooms, and reaches nothing below them. Rust's visibility cannot say that: doors and
-//! rooms share one crate, and every room dereferences to `Base`.
+//! A door passes the checks of the rooms. The compiler keeps it from what is private to the core; this law covers the
+//! shortcuts that are public, for tests and for the program that hosts a node.
 
 use crate::tree::{Source, Tree};
 
 const DOORS: &[&str] = &["kafka", "amqp", "redis", "nats", "admin", "console"];
 
 /// Code that no door may contain, and what that code would reach.
-const BELOW_THE_ROOMS: &[(&str, &str)] = &[
-    (".router", "the router"),
-    (".peers", "the peers"),
-    (".reader", "the store"),
+const SHORTCUTS: &[(&str, &str)] = &[
     (".publish_to", "a queue without the checks of Queues::admit"),
     ("Permit::node", "a room without asking Access::authorize"),
     ("Operating::node", "the cluster without asking Access::authorize"),
     ("Caller::owner", "a room with the rights of the node"),
-    (".enqueue", "a log without the checks of Log::admit"),
     ("AppendRequest {", "a log without the checks of Log::admit"),
 ];
 
 pub fn reach(tree: &Tree) -> Vec<String> {
-    tree.product().into_iter().flat_map(check).collect()
+    DOORS.iter().flat_map(|door| tree.room(door)).flat_map(check).collect()
 }
 
 fn check(source: &Source) -> Vec<String> {
-    let room = source.path.strip_prefix("node/src/").and_then(|inside| inside.split(['/', '.']).next());
     let mut violations = Vec::new();
-    if !room.is_some_and(|room| DOORS.contains(&room)) {
-        return violations;
-    }
-
     // The text is searched, since the syntax tree does not show the code inside macros.
     for (number, line) in source.text.lines().take_while(|line| *line != "mod tests {").enumerate() {
-        for (code, reached) in BELOW_THE_ROOMS {
+        for (code, reached) in SHORTCUTS {
             if !line.trim_start().starts_with("//") && has_code(line, code) {
                 violations.push(format!("{}:{}: a door must not reach {reached}", source.path, number + 1));
             }
@@ -46,17 +37,14 @@ fn has_code(line: &str, code: &str) -> bool {
 }
 
 #[test]
-fn a_door_that_reaches_below_the_rooms_is_found() {
-    let found = |path: &str, code: &str| check(&Source::parse(path, &format!("fn f() {{\n{code}\n}}"))).len();
+fn a_door_that_takes_a_shortcut_is_found() {
+    let found = |code: &str| check(&Source::parse("door.rs", &format!("fn f() {{\n{code}\n}}"))).len();
     for code in [
-        "rooms.router.leader(group);",
-        "let peers = &call.rooms().log.peers;",
-        "rooms\n.reader\n.disk_free();",
-        "html! { (request.router.node()) }",
+        "rooms.queues.purge(&Permit::node(queue));",
+        "html! { (rows(&Caller::owner())) }",
         "rooms.log.append(AppendRequest { partition, batches, timeout });",
     ] {
-        assert_eq!(found("node/src/console/pages.rs", code), 1, "{code}");
-        assert_eq!(found("node/src/queues.rs", code), 0, "a room may write {code}");
+        assert_eq!(found(code), 1, "{code}");
     }
-    assert_eq!(found("node/src/admin.rs", "topic.readers(); reader.read();\n// rooms.router"), 0);
+    assert_eq!(found("Permit::nodes();\n// Permit::node"), 0);
 }

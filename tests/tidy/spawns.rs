@@ -1,27 +1,27 @@
 //! Every task and thread of the server is watched, or listed here with who notices its end.
 //! Counts by file: each spawn in `node` needs one call of `Tasks`; `raft` and `storage` spawn through one type each.
 
-use crate::tree::Tree;
+use crate::tree::{Source, Tree};
 
 /// A folder, and what starts a task or a thread there without watching it.
 const SPAWNS: &[(&str, &[&str])] = &[
-    ("node/src/", &["spawn("]),
+    ("node/", &["spawn("]),
     ("raft/src/", &["tokio::spawn(", "JoinSet::new("]),
     ("storage/src/", &["tokio::spawn(", "Builder::new("]),
 ];
 /// The partition actor wraps `restartable` in its own `task`.
 const WATCHES: &[&str] = &[".endless(", ".finite(", ".restartable(", "self.task("];
-const NOT_THE_SERVER: &[&str] = &["node/src/bench", "node/src/cli", "node/src/client"];
+const NOT_THE_SERVER: &[&str] = &["node/cli/", "node/embedded/"];
 
 /// A file, how many of its spawns have no watch beside them, and who notices when these end.
 const NOTICED: &[(&str, usize, &str)] = &[
-    ("node/src/actors.rs", 1, "the task 'root actor' waits for the root"),
-    ("node/src/admin/management/import.rs", 1, "the request that began the import joins it"),
-    ("node/src/amqp/connection.rs", 1, "the connection joins its channels"),
-    ("node/src/cluster/control.rs", 1, "the proposer joins it"),
-    ("node/src/listening.rs", 2, "the client's connection closes"),
-    ("node/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
-    ("node/src/cursors/keeper.rs", 1, "`Cursors::work` has watched what the keeper receives"),
+    ("node/core/src/actors.rs", 1, "the task 'root actor' waits for the root"),
+    ("node/admin/src/management/import.rs", 1, "the request that began the import joins it"),
+    ("node/amqp/src/connection.rs", 1, "the connection joins its channels"),
+    ("node/core/src/cluster/control.rs", 1, "the proposer joins it"),
+    ("node/core/src/listening.rs", 2, "the client's connection closes"),
+    ("node/core/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
+    ("node/core/src/cursors/keeper.rs", 1, "`Cursors::work` has watched what the keeper receives"),
     ("raft/src/group.rs", 1, "`status::watch` catches its own panic"),
     ("raft/src/snapshot/install.rs", 1, "the leader's request joins it"),
     ("raft/src/tasks.rs", 2, "this is the watch"),
@@ -32,18 +32,20 @@ const NOTICED: &[(&str, usize, &str)] = &[
 
 pub fn watched(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    for source in tree.sources.iter().filter(|source| !source.is_test()) {
-        let Some((_, spawns)) = SPAWNS.iter().find(|(folder, _)| source.path.starts_with(folder)) else { continue };
-        if NOT_THE_SERVER.iter().any(|room| source.path.starts_with(room)) {
-            continue;
-        }
-
-        let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let count = |patterns: &[&str]| patterns.iter().map(|pattern| product.matches(pattern).count()).sum::<usize>();
-        let noticed = NOTICED.iter().find(|(path, ..)| *path == source.path).map_or(0, |(_, count, _)| *count);
-        if count(spawns) > count(WATCHES) + noticed {
-            violations.push(format!("{}: a task is spawned without a watch; see docs/development.md", source.path));
+    for (folder, spawns) in SPAWNS {
+        for source in tree.below(folder) {
+            let is_server = !NOT_THE_SERVER.iter().any(|other| source.path.starts_with(other));
+            if is_server && has_unwatched(source, spawns) {
+                violations.push(format!("{}: a task is spawned without a watch; see docs/development.md", source.path));
+            }
         }
     }
     violations
+}
+
+fn has_unwatched(source: &Source, spawns: &[&str]) -> bool {
+    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let count = |patterns: &[&str]| patterns.iter().map(|pattern| product.matches(pattern).count()).sum::<usize>();
+    let noticed = NOTICED.iter().find(|(path, ..)| *path == source.path).map_or(0, |(_, count, _)| *count);
+    count(spawns) > count(WATCHES) + noticed
 }

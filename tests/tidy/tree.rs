@@ -30,6 +30,9 @@ const ROOT: &[&str] = &[
     "wire",
 ];
 
+/// The rooms that share the crate of the command line.
+pub const ROOMS_OF_CLI: &[&str] = &["bench", "client"];
+
 /// One tracked Rust source file.
 pub struct Source {
     /// Path from the root of the repository.
@@ -46,9 +49,17 @@ impl Source {
 
     /// The crate and the modules that lead to this file: `model/src/cursor/meta.rs` is `model`, `cursor`, `meta`.
     pub fn module(&self) -> Vec<String> {
-        let path = self.path.replace("node/embedded/", "embedded/");
+        let path = self.path.strip_prefix("node/").filter(|below| below.contains("/src/")).unwrap_or(&self.path);
         let names = path.trim_end_matches(".rs").split('/');
         names.filter(|name| !["src", "lib", "mod"].contains(name)).map(str::to_owned).collect()
+    }
+
+    /// The room of the core, or the leaf, that this file belongs to.
+    fn room(&self) -> Option<&str> {
+        let (package, inside) = self.path.strip_prefix("node/")?.split_once("/src/")?;
+        let module = inside.split(['/', '.']).next()?;
+        let is_room = package == "core" || (package == "cli" && ROOMS_OF_CLI.contains(&module));
+        Some(if is_room { module } else { package })
     }
 
     /// Test code has no line budget for functions.
@@ -92,6 +103,22 @@ impl Tree {
                 || test_modules.iter().any(|test| module.starts_with(test))
         };
         self.sources.iter().filter(|source| source.path.contains("/src/") && !is_test(source)).collect()
+    }
+
+    /// The sources of a room or a leaf, without its tests.
+    pub fn room(&self, name: &str) -> Vec<&Source> {
+        self.select(name, |source| source.room() == Some(name))
+    }
+
+    /// The sources below a folder, without its tests.
+    pub fn below(&self, folder: &str) -> Vec<&Source> {
+        self.select(folder, |source| source.path.starts_with(folder))
+    }
+
+    fn select(&self, place: &str, is_there: impl Fn(&Source) -> bool) -> Vec<&Source> {
+        let found: Vec<_> = self.sources.iter().filter(|source| is_there(source) && !source.is_test()).collect();
+        assert!(!found.is_empty(), "a law would pass on nothing: {place} has no files");
+        found
     }
 
     pub fn text(&self, path: &str) -> String {

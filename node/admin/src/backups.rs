@@ -1,0 +1,92 @@
+//! The steps that `flotilla backup` takes on each node.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use model::GroupId;
+use node_core::access::Caller;
+use node_core::backup::{Indexes, NodeCut, Refusal};
+use node_core::rooms::Rooms;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::problem::{InBody, InPath, Problem};
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let status = match refusal {
+            Refusal::Access(refusal) => refusal.status(),
+            Refusal::Unknown => StatusCode::NOT_FOUND,
+            Refusal::TooMany => StatusCode::TOO_MANY_REQUESTS,
+            Refusal::Deleted => StatusCode::GONE,
+            Refusal::NotHeld => StatusCode::CONFLICT,
+            Refusal::TooSlow | Refusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, refusal.to_string())
+    }
+}
+
+/// Begins a backup: this node acknowledges nothing until it is resumed, for two seconds at most
+#[utoipa::path(post, path = "/v1/backups/{id}/pause", tag = "backups", operation_id = "pause_for_backup",
+    params(("id" = u64, Path, description = "A random number that names the backup")), request_body = Object,
+    responses((status = 200, description = "The node is paused", body = Object),
+        (status = "default", description = "No backup began", body = Problem, content_type = "application/problem+json")))]
+pub async fn pause(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(id): InPath<u64>,
+    _: InBody<IgnoredAny>,
+) -> Result<Json<Value>, Problem> {
+    rooms.backups.pause(&caller, id).await?;
+    Ok(Json(json!({})))
+}
+
+/// Ends the pause of a backup
+#[utoipa::path(post, path = "/v1/backups/{id}/resume", tag = "backups", operation_id = "resume_for_backup",
+    params(("id" = u64, Path, description = "The id that the pause was given")), request_body = Object,
+    responses((status = 200, description = "The position of each replica during the pause", body = NodeCut),
+        (status = "default", description = "The pause had ended", body = Problem, content_type = "application/problem+json")))]
+pub async fn resume(
+    State(rooms): State<Rooms>,
+    InPath(id): InPath<u64>,
+    _: InBody<IgnoredAny>,
+) -> Result<Json<NodeCut>, Problem> {
+    Ok(Json(rooms.backups.resume(id)?))
+}
+
+/// Lets this node's replica stand in for one that a backup has lost
+#[utoipa::path(post, path = "/v1/backups/{id}/rafts/{group}", tag = "backups", operation_id = "stand_in_for_backup",
+    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group")),
+    request_body = Indexes,
+    responses((status = 200, description = "The indexes to read, which may begin earlier than asked", body = Indexes),
+        (status = "default", description = "The node lacks some of the entries", body = Problem, content_type = "application/problem+json")))]
+pub async fn stand_in(
+    State(rooms): State<Rooms>,
+    InPath((id, group)): InPath<(u64, u32)>,
+    InBody(wanted): InBody<Indexes>,
+) -> Result<Json<Indexes>, Problem> {
+    Ok(Json(rooms.backups.stand_in(id, GroupId(group), wanted)?))
+}
+
+/// A piece of a replica as it was during the pause
+#[utoipa::path(get, path = "/v1/backups/{id}/rafts/{group}/{index}", tag = "backups", operation_id = "read_backup",
+    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group"),
+        ("index" = u64, Path, description = "The first Raft index to return")),
+    responses((status = 200, description = "One or more whole frames of the copy", content_type = "application/octet-stream"),
+        (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
+pub async fn read(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath((id, group, index)): InPath<(u64, u32, u64)>,
+) -> Result<Vec<u8>, Problem> {
+    Ok(rooms.backups.read(&caller, id, GroupId(group), index).await?)
+}
+
+/// Ends a backup, so that retention frees disk space again
+#[utoipa::path(delete, path = "/v1/backups/{id}", tag = "backups", operation_id = "end_backup",
+    params(("id" = u64, Path, description = "The id that the pause was given")),
+    responses((status = 200, description = "The node keeps nothing for the backup", body = Object)))]
+pub async fn end(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Json<Value> {
+    rooms.backups.end(id);
+    Json(json!({}))
+}

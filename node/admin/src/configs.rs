@@ -1,0 +1,51 @@
+//! Reads and changes the cluster's settings and features.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use node_core::access::Caller;
+use node_core::cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
+use node_core::rooms::Rooms;
+
+use super::problem::{InBody, Problem};
+
+/// The settings of the cluster
+#[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "The settings, sorted by key", body = Vec<Setting>)))]
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
+    Json(rooms.cluster.settings())
+}
+
+/// Changes settings of the cluster, or of one node
+#[utoipa::path(post, path = "/v1/configs", tag = "cluster", request_body = SettingsChange,
+    responses((status = 200, description = "The settings whose value changed", body = Vec<SettingChanged>),
+        (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+pub async fn change(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(change): InBody<SettingsChange>,
+) -> Result<Json<Vec<SettingChanged>>, Problem> {
+    Ok(Json(rooms.cluster.change_settings(&caller, change).await?))
+}
+
+/// The latest changes of settings, including those of topics
+#[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The changes, newest first", body = Vec<SettingChanged>)))]
+pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
+    Json(rooms.cluster.settings_changes())
+}
+
+/// The features of the cluster, with their levels
+#[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "The features, sorted by name", body = Vec<FeatureReport>)))]
+pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
+    Json(rooms.cluster.features())
+}
+
+/// Raises or lowers features
+#[utoipa::path(post, path = "/v1/features", tag = "cluster", request_body = FeatureChange,
+    responses((status = 200, description = "The features with their new levels", body = Vec<FeatureReport>),
+        (status = "default", description = "A level is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+pub async fn change_features(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(change): InBody<FeatureChange>,
+) -> Result<Json<Vec<FeatureReport>>, Problem> {
+    Ok(Json(rooms.cluster.change_features(&caller, change).await?))
+}

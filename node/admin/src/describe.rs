@@ -1,0 +1,46 @@
+//! Read-only pages about the cluster.
+
+use axum::Json;
+use axum::extract::State;
+use node_core::cluster::{ConnectionReport, GroupReport, NodeReport, PartitionReport};
+use node_core::rooms::Rooms;
+
+use super::views;
+use crate::gathered::GatheredJson;
+
+/// The cluster in one object
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "The cluster as this node sees it", body = views::Cluster)))]
+pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
+    Json(views::cluster(&rooms))
+}
+
+/// The nodes, with version, uptime, disk and memory
+#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<NodeReport>)))]
+pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<NodeReport>> {
+    Json(rooms.cluster.nodes_with_state().await)
+}
+
+/// The replicas of partitions on this node
+#[utoipa::path(get, path = "/v1/partitions", tag = "topics", responses((status = 200, description = "The replicas, with what each one stores and why", body = Vec<PartitionReport>)))]
+pub async fn partitions(State(rooms): State<Rooms>) -> Json<Vec<PartitionReport>> {
+    Json(rooms.cluster.partitions())
+}
+
+/// The Raft groups of this node
+#[utoipa::path(get, path = "/v1/rafts", tag = "nodes", responses((status = 200, description = "The Raft groups, the controller's first", body = Vec<GroupReport>)))]
+pub async fn rafts(State(rooms): State<Rooms>) -> Json<Vec<GroupReport>> {
+    Json(rooms.cluster.groups())
+}
+
+/// The topics, with the leader of each partition
+#[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "The topics, sorted by name", body = Vec<views::TopicView>)))]
+pub async fn topics(State(rooms): State<Rooms>) -> Json<Vec<views::TopicView>> {
+    Json(views::topics(&rooms))
+}
+
+/// The AMQP connections of all nodes
+#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "The connections, sorted by name", body = Vec<ConnectionReport>,
+    headers(("flotilla-incomplete" = String, description = "Present if a node does not answer, and names it")))))]
+pub async fn connections(State(rooms): State<Rooms>) -> GatheredJson<ConnectionReport> {
+    GatheredJson(rooms.cluster.gather_connections().await)
+}

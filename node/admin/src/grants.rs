@@ -1,0 +1,92 @@
+//! Grants: RabbitMQ's permissions and topic permissions, which say what a user may do with queues and exchanges.
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::security::{Grant, GrantPlace, SecurityChange};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::Caller;
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::problem::{InBody, Problem};
+use super::security::Changed;
+
+/// A user's regular expressions in one virtual host. Each matches anywhere in a name; the empty one matches nothing.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrantEntry {
+    /// The name of the user.
+    pub user: String,
+    /// The virtual host. The default is `/`.
+    pub vhost: Option<String>,
+    /// If set, the expressions are for the routing keys of this topic exchange.
+    pub exchange: Option<String>,
+    /// What the user may declare and delete.
+    pub configure: Option<String>,
+    /// Where the user may publish to, and what it may bind.
+    pub write: Option<String>,
+    /// What the user may consume and purge, and bind to.
+    pub read: Option<String>,
+}
+
+impl GrantEntry {
+    fn place(&self) -> GrantPlace {
+        let vhost = self.vhost.as_deref().unwrap_or(DEFAULT_VHOST).to_owned();
+        GrantPlace { user: self.user.clone(), vhost, exchange: self.exchange.clone() }
+    }
+}
+
+/// The grants
+#[utoipa::path(get, path = "/v1/grants", tag = "security", operation_id = "list_grants",
+    responses((status = 200, description = "The grants, sorted by user and virtual host", body = Vec<GrantEntry>),
+        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
+    let entry = |Grant { place, configure, write, read }| GrantEntry {
+        configure: place.exchange.is_none().then_some(configure),
+        user: place.user,
+        vhost: Some(place.vhost),
+        exchange: place.exchange,
+        write: Some(write),
+        read: Some(read),
+    };
+    Json(rooms.image().security().rules.grants().iter().map(|grant| entry(Grant::clone(grant))).collect())
+}
+
+/// Sets expressions of a grant; those that are left out stay as they are, or are empty in a new grant
+#[utoipa::path(post, path = "/v1/grants", tag = "security", operation_id = "set_grant", request_body = GrantEntry,
+    responses((status = 200, description = "The grant is set", body = Changed),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn set(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<GrantEntry>,
+) -> Result<Json<Changed>, Problem> {
+    if wanted.exchange.is_some() && wanted.configure.is_some() {
+        return Err(Problem::unprocessable("the routing keys of an exchange are written and read, not configured"));
+    }
+    // An old image would bring back an expression that was revoked.
+    let image = rooms.confirmed_image().await.ok_or_else(|| Problem::unavailable("the controller does not answer"))?;
+    let place = wanted.place();
+    let before =
+        image.security().rules.grant(&place.user, &place.vhost, place.exchange.as_deref()).cloned().unwrap_or_default();
+
+    let grant = Grant {
+        place,
+        configure: wanted.configure.unwrap_or_else(|| before.configure.clone()),
+        write: wanted.write.unwrap_or_else(|| before.write.clone()),
+        read: wanted.read.unwrap_or_else(|| before.read.clone()),
+    };
+    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::PutGrant(grant)).await? }))
+}
+
+/// Removes a whole grant, and ends what it allowed
+#[utoipa::path(delete, path = "/v1/grants", tag = "security", operation_id = "remove_grant", request_body = GrantEntry,
+    responses((status = 200, description = "The grant is removed", body = Changed),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn remove(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(grant): InBody<GrantEntry>,
+) -> Result<Json<Changed>, Problem> {
+    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::RemoveGrant(grant.place())).await? }))
+}

@@ -1,0 +1,122 @@
+//! Consumer groups: members, lag, resets, deletion and forced rebalances.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use node_core::access::{Caller, Delete, GroupId, Read};
+use node_core::base::Gathered;
+use node_core::config::units::Whence;
+use node_core::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::nodes::Trial;
+use super::problem::{InBody, InPath, Problem};
+use super::topics;
+use crate::gathered::GatheredJson;
+
+/// Where a group reads next.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GroupReset {
+    /// `earliest`, `latest`, an offset such as `1500`, `-5` for the last five records, a time ago such as `2h`, or a
+    /// time such as `2026-01-31T12:00Z` or `@` and ms since 1970.
+    position: String,
+    /// The topic; a group that does not exist is then created. The default is wherever the group has offsets.
+    topic: Option<String>,
+    /// Only these partitions. The default is all.
+    #[serde(default)]
+    partitions: Vec<usize>,
+    /// Only report the new offsets.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> {
+    match rooms.groups.consumer_group(group).await {
+        Ok(Some(found)) => Ok(found),
+        Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
+        Err(error) => {
+            Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {error}")))
+        }
+    }
+}
+
+/// The consumer groups, with the lag of each in records and seconds
+#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of the coordinators that answer, sorted by id", body = Vec<ShownGroup>,
+    headers(("flotilla-incomplete" = String, description = "Present if groups may be missing, and says why")))))]
+pub async fn list(State(rooms): State<Rooms>) -> GatheredJson<ShownGroup> {
+    let Gathered { rows, lacks } = rooms.groups.gather_groups().await;
+    GatheredJson(Gathered { rows: rows.into_iter().map(ShownGroup::from).collect(), lacks })
+}
+
+/// One consumer group, with its lag in records and seconds
+#[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    responses((status = 200, description = "The group as its coordinator sees it", body = ShownGroup),
+        (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn describe(State(rooms): State<Rooms>, InPath(group): InPath<String>) -> Result<Json<ShownGroup>, Problem> {
+    Ok(Json(find(&rooms, &group).await?.into()))
+}
+
+/// Makes a consumer group rebalance, though nothing has changed in it
+#[utoipa::path(post, path = "/v1/groups/{group}/rebalance", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = Trial,
+    responses((status = 200, description = "The rebalance has begun, or the dry run has passed", body = Rebalanced),
+        (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
+pub async fn rebalance(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(group): InPath<String>,
+    InBody(trial): InBody<Trial>,
+) -> Result<Json<Rebalanced>, Problem> {
+    let group = rooms.access.authorize(&caller, Read, GroupId(&group))?;
+    Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
+}
+
+/// Resets the committed offsets of a consumer group without members
+#[utoipa::path(post, path = "/v1/groups/{group}/reset", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = GroupReset,
+    responses((status = 200, description = "The offsets are committed, or the dry run has passed", body = Vec<OffsetMove>),
+        (status = "default", description = "The group has members, the offset is past the end, or something named does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn reset_group(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(group): InPath<String>,
+    InBody(wanted): InBody<GroupReset>,
+) -> Result<Json<Vec<OffsetMove>>, Problem> {
+    let GroupReset { position, topic, partitions, dry_run } = wanted;
+    let position = Whence::parse(&position, rooms.clock().wall_ms()).map_err(Problem::unprocessable)?;
+    let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
+    let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
+    Ok(Json(rooms.groups.reset_group(&caller, reset).await?))
+}
+
+/// Deletes a consumer group without members, and its committed offsets
+#[utoipa::path(delete, path = "/v1/groups/{group}", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = Trial,
+    responses((status = 200, description = "The group as it was before the deletion or the dry run", body = ShownGroup),
+        (status = "default", description = "There is no such group, or it has members", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_group(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(group): InPath<String>,
+    InBody(trial): InBody<Trial>,
+) -> Result<Json<ShownGroup>, Problem> {
+    let group = rooms.access.authorize(&caller, Delete, GroupId(&group))?;
+    Ok(Json(rooms.groups.delete_group(group, trial.dry_run).await?.into()))
+}
+
+impl From<NotChanged> for Problem {
+    fn from(error: NotChanged) -> Self {
+        let detail = error.to_string();
+        match error {
+            NotChanged::Forbidden(forbidden) => forbidden.into(),
+            NotChanged::LongId => Self::bad_request(detail),
+            NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => Self::not_found(detail),
+            NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => Self::conflict(detail),
+            NotChanged::NoLeader { .. } | NotChanged::Coordinator(_) | NotChanged::Partly { .. } => {
+                Self::unavailable(detail)
+            }
+        }
+    }
+}

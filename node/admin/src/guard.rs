@@ -1,0 +1,166 @@
+//! What stands before every route but the probes: finds out who calls, and whether the caller has what it needs.
+//! The caller then goes into the request's extensions. Invariant: nothing of a refused request's body is read.
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures::StreamExt;
+use node_core::access::{Access, Act, Caller, Known, Need, Principal, Refusal};
+
+use super::budget::{self, Budget};
+use super::listener::Peer;
+use super::management;
+use super::problem::Problem;
+
+/// The state of [`pass`].
+#[derive(Clone)]
+pub struct Guard {
+    access: Access,
+    budget: Arc<Budget>,
+    /// `None` where anybody may ask, or the handler decides.
+    need: Option<Need>,
+}
+
+impl Guard {
+    pub fn new(access: Access) -> Self {
+        Self { access, budget: Arc::default(), need: None }
+    }
+
+    #[must_use]
+    pub fn needing(&self, need: Need) -> Self {
+        Self { need: Some(need), ..self.clone() }
+    }
+}
+
+pub async fn pass(
+    State(guard): State<Guard>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let is_api = request.uri().path().starts_with("/api/");
+    let admitted = match peer.caller() {
+        Some(stranger) => Box::pin(guard.admit(stranger, credentials(request.headers()), is_api)).await,
+        None => Err(Refusal::Unsure),
+    };
+    let caller = match admitted {
+        Ok(caller) => caller,
+        Err(refusal) if is_api => return with_challenge(management::Refusal::from(refusal).into_response()),
+        Err(refusal) => return with_challenge(Problem::from(refusal).into_response()),
+    };
+
+    let action = format!("{} {}", request.method(), request.uri());
+    request.extensions_mut().insert(caller.clone());
+    let response = budget::take_turn(&guard.budget, &peer, request, next).await;
+    // A change of security is recorded where it is made.
+    if guard.need.is_some_and(|need| need.act == Act::Change && !need.is_security) {
+        guard.access.note_change(&caller, format!("{action}: {}", response.status().as_u16()));
+    }
+    with_challenge(response).map(|body| guard.until_revoked(caller, body))
+}
+
+impl Guard {
+    async fn admit(&self, stranger: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Caller, Refusal> {
+        let access = &self.access;
+        let has_token = matches!(&given, Some(Credentials::Token(token)) if access.is_token(token.as_bytes()));
+        let caller = stranger.as_principal(if has_token { Principal::Owner } else { Principal::Anonymous });
+        access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal))?;
+        if has_token {
+            return Ok(caller);
+        }
+
+        if self.need.is_some_and(|need| need.act != Act::Look) {
+            access.await_membership().await?;
+        }
+        let caller = caller.as_principal(self.identify(&caller, given, is_api).await?);
+        if is_api && caller.principal == Principal::Anonymous {
+            return Err(access.refuse(&caller, Refusal::LoginRequired));
+        }
+        if let Some(need) = self.need {
+            access.require(&caller, need).await?;
+        }
+        Ok(caller)
+    }
+
+    /// Where no login is needed, wrong credentials count as none, since proxies hand on their own.
+    async fn identify(&self, caller: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Principal, Refusal> {
+        let access = &self.access;
+        let needs_login =
+            is_api || access.switches().requires_login() || self.need.is_some_and(|need| need.is_security);
+        match given {
+            Some(Credentials::Password { name, password }) if needs_login || access.principal(&name).is_some() => {
+                let known = if is_api { Known::AlsoConfigured } else { Known::Users };
+                let login = access.log_in(caller, name.as_bytes(), password.as_bytes(), known).await;
+                if needs_login { login } else { Ok(login.unwrap_or(Principal::Anonymous)) }
+            }
+            Some(Credentials::Token(_)) if needs_login => Err(access.refuse_token(caller).await),
+            _ => Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous)),
+        }
+    }
+
+    /// Ends a stream of events once the caller could not ask for it again.
+    fn until_revoked(self, caller: Caller, body: Body) -> Body {
+        if body.size_hint().exact().is_some() {
+            return body;
+        }
+        let revoked = async move {
+            let _visit = self.access.visit(&caller);
+            self.access.revoked(|| self.access.allows(&caller, self.need.unwrap_or(Need::VIEW))).await
+        };
+        Body::from_stream(body.into_data_stream().take_until(revoked))
+    }
+}
+
+/// Makes a browser ask for name and password.
+fn with_challenge(mut response: Response) -> Response {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Basic realm=\"Flotilla\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
+}
+
+/// What the header Authorization offers, unchecked.
+#[derive(PartialEq, Eq)]
+enum Credentials {
+    /// Basic (RFC 7617).
+    Password { name: String, password: String },
+    /// Bearer (RFC 6750).
+    Token(String),
+}
+
+fn credentials(headers: &HeaderMap) -> Option<Credentials> {
+    let (scheme, value) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(Credentials::Token(value.trim().to_owned())),
+        "basic" => {
+            let plain = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
+            let (name, password) = plain.split_once(':')?;
+            Some(Credentials::Password { name: name.to_owned(), password: password.to_owned() })
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_a_name_with_a_password_or_a_token() {
+        let read = |text: &str| credentials(&HeaderMap::from_iter([(header::AUTHORIZATION, text.parse().unwrap())]));
+        let password =
+            |name: &str, password: &str| Credentials::Password { name: name.into(), password: password.into() };
+        assert!(read("basic  Z3Vlc3Q6Z3Vlc3Q=") == Some(password("guest", "guest")));
+        assert!(read("Basic YW5uOmE6Yg==") == Some(password("ann", "a:b")));
+        assert!(read("Bearer abc") == Some(Credentials::Token("abc".to_owned())));
+        for bad in ["Basic", "Basic Z3Vlc3Q", "Digest Z3Vlc3Q6Z3Vlc3Q=", "Basic Z3Vlc3Q=", "Basic /////w=="] {
+            assert!(read(bad).is_none(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Leadership transfers and the controller's quorum.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::{GroupId, NodeId, PartitionIndex};
+use node_core::access::Caller;
+use node_core::base::PartitionRef;
+use node_core::cluster::{Quorum, Unmoved};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::problem::{InBody, InPath, Problem};
+use super::views::LedBy;
+
+/// The target of a leadership transfer.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Successor {
+    /// The id of the new leader. For a partition the default is its preferred leader.
+    #[schema(value_type = Option<u32>)]
+    node: Option<NodeId>,
+}
+
+/// Transfers a partition's leadership to another of its replicas
+#[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/leader", tag = "leaders",
+    params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
+    request_body = Successor,
+    responses((status = 200, description = "The chosen node leads the partition", body = LedBy),
+        (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
+pub async fn transfer(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath((topic, partition)): InPath<(String, i32)>,
+    InBody(to): InBody<Successor>,
+) -> Result<Json<LedBy>, Problem> {
+    let topic = rooms.image().topic(&topic).map(|topic| topic.id).ok_or(Unmoved::UnknownPartition)?;
+    let partition = PartitionRef { topic, index: PartitionIndex(partition) };
+    led_by(rooms.cluster.operated_by(&caller)?.transfer(partition, to.node).await)
+}
+
+/// Transfers the controller's leadership to another of its voters
+#[utoipa::path(post, path = "/v1/controller/leader", tag = "leaders", request_body = Successor,
+    responses((status = 200, description = "The chosen node leads the controller", body = LedBy),
+        (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
+pub async fn transfer_controller(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(to): InBody<Successor>,
+) -> Result<Json<LedBy>, Problem> {
+    let Some(node) = to.node else {
+        return Err(Problem::conflict("the controller has no preferred leader: name a node"));
+    };
+    led_by(rooms.cluster.operated_by(&caller)?.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
+}
+
+/// A transfer to the current leader succeeds.
+fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
+    match moved {
+        Ok(node) | Err(Unmoved::NotNeeded(node)) => Ok(Json(LedBy { node })),
+        Err(unmoved) => Err(unmoved.into()),
+    }
+}
+
+/// The members of the controller's group, as its leader sees them
+#[utoipa::path(get, path = "/v1/quorum", tag = "leaders",
+    responses((status = 200, description = "The members, voters first", body = Quorum),
+        (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]
+pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
+    let quorum = rooms.cluster.quorum(GroupId::CONTROLLER).await;
+    quorum.map(Json).map_err(|error| Problem::unavailable(error.to_string()))
+}

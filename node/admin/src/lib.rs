@@ -1,0 +1,89 @@
+//! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections,
+//! `budget` their memory, `foreign` keeps other sites' web pages out, and `guard` asks who calls. Never decides
+//! anything, never reaches below the rooms.
+#![forbid(unsafe_code)]
+
+mod acls;
+mod backups;
+mod budget;
+mod configs;
+mod describe;
+mod foreign;
+mod gathered;
+mod grants;
+mod groups;
+mod guard;
+mod json;
+mod leaders;
+mod listener;
+mod management;
+mod monitor;
+mod named_cursors;
+mod nodes;
+mod operations;
+mod problem;
+mod queue_cursor;
+mod queues;
+mod records;
+mod routes;
+mod security;
+mod send;
+mod status;
+mod topics;
+mod topology;
+mod users;
+pub mod views;
+
+use std::io;
+
+use axum::Router;
+use futures::FutureExt;
+use node_core::DoorContext;
+use node_core::rooms::Rooms;
+use node_core::seams::{Listener, Stop};
+use node_core::tasks::Task;
+
+pub use gathered::INCOMPLETE;
+use listener::Peer;
+pub use {
+    acls::AclEntry,
+    grants::GrantEntry,
+    problem::Problem,
+    security::{Changed, SecurityReport},
+    users::{UserChanged, UserReport},
+};
+
+/// The admin port's entry of [`node_core::Doors`], given the routes of the console.
+pub fn door(context: DoorContext, console: Router<Rooms>) -> Task {
+    Box::pin(async move {
+        if let Err(error) = serve(context.rooms, console, context.listener, context.stop).await {
+            tracing::error!(%error, "the admin listener failed");
+        }
+    })
+}
+
+/// Serves the admin API and the routes of `console` on `listener` until `stop`; returns once every connection is
+/// closed.
+///
+/// # Errors
+/// The listener itself failed.
+pub async fn serve(rooms: Rooms, console: Router<Rooms>, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
+    let access = rooms.access.clone();
+    let opener = move |stream| {
+        let access = access.clone();
+        async move { access.open(stream, listener::LABEL).await }.boxed()
+    };
+    let connections = listener::Connections::new(listener, opener, rooms.metrics().clone());
+    let signal = stop.clone();
+    let pages =
+        management::ignoring_last_slash(routes::all(rooms, console)).into_make_service_with_connect_info::<Peer>();
+    let server = axum::serve(connections, pages).with_graceful_shutdown(async move { signal.stopped().await });
+    let grace = async {
+        stop.stopped().await;
+        tokio::time::sleep(listener::GRACE).await;
+    };
+    tokio::select! {
+        result = async { server.await } => result,
+        () = grace => Ok(()),
+    }
+}

@@ -1,0 +1,90 @@
+//! AMQP connections of all nodes: listed, and ended.
+
+use std::collections::BTreeSet;
+
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::{Extension, Json};
+use node_core::access::Caller;
+use node_core::base::Gathered;
+use node_core::cluster::ConnectionReport;
+use node_core::rooms::Rooms;
+use serde_json::{Value, json};
+
+use super::request::Scope;
+use super::{Refusal, node_name};
+use crate::gathered::GatheredJson;
+
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
+    views(&rooms, |connection| scope.has(&connection.vhost)).await
+}
+
+pub async fn of_user(State(rooms): State<Rooms>, scope: Scope, Path(user): Path<String>) -> GatheredJson<Value> {
+    views(&rooms, |connection| connection.user == user && scope.has(&connection.vhost)).await
+}
+
+async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> GatheredJson<Value> {
+    let (all, blocked) = tokio::join!(rooms.cluster.gather_connections(), rooms.cluster.blocked_connections());
+    let rows = all.rows.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect();
+    GatheredJson(Gathered { rows, lacks: all.lacks })
+}
+
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
+}
+
+pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, Refusal> {
+    rooms
+        .cluster
+        .connections()
+        .await
+        .into_iter()
+        .find(|connection| connection.name == name && scope.has(&connection.vhost))
+        .ok_or_else(Refusal::not_found)
+}
+
+pub async fn close(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Refusal> {
+    let closed = rooms.cluster.operated_by(&caller)?.close_connection(&name, reason(&headers)).await;
+    if closed { Ok(StatusCode::NO_CONTENT) } else { Err(Refusal::not_found()) }
+}
+
+pub async fn close_of_user(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(user): Path<String>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Refusal> {
+    let cluster = rooms.cluster.operated_by(&caller)?;
+    for connection in rooms.cluster.connections().await {
+        if connection.user == user {
+            cluster.close_connection(&connection.name, reason(&headers)).await;
+        }
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The reason that the client receives when its connection is closed.
+fn reason(headers: &HeaderMap) -> &str {
+    headers.get("x-reason").and_then(|why| why.to_str().ok()).unwrap_or("closed by an operator")
+}
+
+fn view(connection: &ConnectionReport, blocked: Option<&BTreeSet<String>>) -> Value {
+    let ConnectionReport { name, node, user, vhost, peer_host, peer_port, host, port, connected_ms, client, channels } =
+        connection;
+    let state = match blocked {
+        None => "running",
+        Some(blocked) if blocked.contains(name) => "blocked",
+        Some(_) => "blocking",
+    };
+    json!({
+        "name": name, "node": node_name(*node), "user": user, "vhost": vhost, "peer_host": peer_host, "peer_port": peer_port,
+        "host": host, "port": port, "connected_at": connected_ms, "client_properties": client, "channels": channels,
+        "user_provided_name": client.get("connection_name"), "protocol": "AMQP 0-9-1", "type": "network",
+        "state": state, "ssl": client.contains_key("tls"),
+    })
+}

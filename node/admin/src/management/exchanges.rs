@@ -1,0 +1,85 @@
+//! Exchanges: listed, declared and deleted. The default exchange, whose name is empty, is among them.
+
+use axum::body::Bytes;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use node_core::access::Caller;
+use node_core::queues::ExchangeReport;
+use node_core::rooms::Rooms;
+use serde_json::{Value, json};
+
+use super::Refusal;
+use super::fields::{Fields, with_undefined};
+use super::request::{Conditions, Named, Scope, declared};
+
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let mut all = rooms.queues.exchange_reports();
+    all.extend(rooms.queues.vhosts().into_iter().map(default_exchange));
+    all.retain(|exchange| scope.has(&exchange.vhost));
+    all.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
+    Json(all.iter().map(view).map(with_undefined).collect())
+}
+
+pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+    Ok(Json(with_undefined(view(&find(&rooms, named)?))))
+}
+
+pub async fn declare(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(Named { vhost, name }): Path<Named>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let mut fields = Fields::of_body(&body)?;
+    let existed = rooms.queues.exchange(&vhost, &name).is_some();
+    let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
+    rooms.queues.declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
+    Ok(declared(existed))
+}
+
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(Named { vhost, name }): Path<Named>,
+    Query(conditions): Query<Conditions>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The exchange that a path names.
+pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, Refusal> {
+    if real_name(&name).is_empty() && rooms.queues.has_vhost(&vhost) {
+        return Ok(default_exchange(vhost));
+    }
+    let exchange = rooms.queues.exchange(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    Ok(ExchangeReport::of(&vhost, &exchange))
+}
+
+/// In a path, `amq.default` stands for the empty name.
+pub fn real_name(name: &str) -> &str {
+    if name == "amq.default" { "" } else { name }
+}
+
+fn default_exchange(vhost: String) -> ExchangeReport {
+    ExchangeReport {
+        vhost,
+        name: String::new(),
+        kind: "direct".to_owned(),
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: Default::default(),
+        bindings: 0,
+    }
+}
+
+/// An exchange as lists and definitions show it.
+pub fn view(exchange: &ExchangeReport) -> Value {
+    let ExchangeReport { vhost, name, kind, durable, auto_delete, internal, arguments, .. } = exchange;
+    json!({
+        "name": name, "vhost": vhost, "type": kind, "durable": durable, "auto_delete": auto_delete, "internal": internal,
+        "arguments": arguments,
+    })
+}

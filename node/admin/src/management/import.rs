@@ -1,0 +1,254 @@
+//! Imports definitions: reads the document, tries each row on a draft of the image, then proposes the rows that change
+//! something. A dry run ends before the last step. Owns the task of the import, which goes on when its client hangs up
+//! and ends with the listener. Invariant: a node runs one import at a time, so a client that tries again waits for the
+//! first attempt and finds its work done.
+
+mod document;
+mod report;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use futures::stream::{self, StreamExt};
+use model::controller::security::{Grant, Security, SecurityChange};
+use model::controller::{self, TopologyCommand};
+use model::limits::USERS_MAX;
+use node_core::access::{Caller, Need, check_expressions};
+use node_core::cluster::NotSecured;
+use node_core::queues::TopologyFailure;
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use tokio::sync::{Mutex, watch};
+use tokio::task::{JoinSet, coop};
+use tokio::time::Instant;
+
+use self::document::{Document, Row, Wanted};
+use self::report::{Kind, Label, Report, Stage};
+use super::request::{Scope, switch};
+use super::{Refusal, users};
+
+/// New queues that have no leader yet. Each keeps its Raft timers running for some seconds more, and too many of them
+/// make nodes miss heartbeats. With few at once the import slows down as soon as elections do.
+const QUEUES_AT_ONCE: usize = 8;
+const OTHERS_AT_ONCE: usize = 64;
+/// How long the patterns of one document's policies may take to compile. A single one can take a second.
+const PATTERNS_TIME: Duration = Duration::from_secs(10);
+/// Between two lines of progress in the log.
+const LOG_EVERY: Duration = Duration::from_secs(5);
+
+/// The imports of this node.
+#[derive(Default)]
+pub struct Imports {
+    running: Mutex<JoinSet<()>>,
+    /// Of the running import, or else of the last one.
+    report: watch::Sender<Report>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Options {
+    #[serde(deserialize_with = "switch", alias = "dry-run", alias = "dryRun", alias = "dryrun")]
+    dry_run: bool,
+}
+
+/// A row that changes the topology.
+struct Step {
+    label: Label,
+    command: TopologyCommand,
+}
+
+/// A row that changes security.
+type Secure = (Label, SecurityChange);
+
+/// The rows that have to be proposed, and a report of all others.
+struct Plan {
+    steps: Vec<Step>,
+    users: Vec<Secure>,
+    grants: Vec<Secure>,
+    report: Report,
+}
+
+pub async fn post(
+    State(rooms): State<Rooms>,
+    Extension(imports): Extension<Arc<Imports>>,
+    Extension(caller): Extension<Caller>,
+    scope: Scope,
+    Query(options): Query<Options>,
+    body: Bytes,
+) -> Result<Response, Refusal> {
+    let mut running = imports.running.lock().await;
+    running.join_next().await;
+
+    let Plan { steps, users, grants, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
+    if options.dry_run {
+        for Step { label, command } in steps {
+            // The document's own grants may give the caller what it lacks now.
+            report.count(label, if grants.is_empty() { rooms.queues.try_drafted(&caller, &command) } else { Ok(()) });
+        }
+        users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
+        return Ok(Report { state: Stage::DryRun, ..report }.into_response());
+    }
+
+    for (label, outcome) in secure(&rooms, &caller, users).await? {
+        report.count(label, outcome);
+    }
+    imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
+    running.spawn(run(rooms, caller, steps, grants, imports.report.clone()));
+    running.join_next().await;
+    Ok(imports.report.borrow().clone().into_response())
+}
+
+pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report> {
+    Json(imports.report.borrow().clone())
+}
+
+async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, Refusal> {
+    let mut draft = rooms.queues.draft_topology().await?;
+    let Document { rows, mut report, .. } = document;
+    let mut steps = Vec::new();
+    let mut users = Vec::new();
+    let mut grants = Vec::new();
+    let until = Instant::now() + PATTERNS_TIME;
+    for Row { label, wanted } in rows {
+        // Policies are the first rows but for the virtual hosts.
+        if label.kind == Kind::Policy {
+            if Instant::now() >= until {
+                return Err(Refusal::bad_request("The policies take too long to check: send them in parts."));
+            }
+            tokio::task::yield_now().await;
+        }
+        match wanted {
+            Ok(Wanted::Declaration(wanted)) => match draft.declare(wanted) {
+                Ok(Some(command)) => {
+                    if draft.is_stream_in_name_only(&command) {
+                        report.note_ordinary(label.clone());
+                    }
+                    steps.push(Step { label, command });
+                }
+                Ok(None) => report.count_taken(label.kind),
+                Err(error) => report.leave_out(label, error),
+            },
+            Ok(Wanted::User(wanted)) => users.push((label, wanted)),
+            Ok(Wanted::Grant(grant)) => grants.push((label, grant)),
+            Err(error) => report.leave_out(label, error),
+        }
+        coop::consume_budget().await;
+    }
+
+    for queue in draft.newly_limited(&rooms.image()) {
+        report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
+    }
+    if rooms.access.allows(caller, Need::ADMINISTER).is_err() {
+        for label in users.drain(..).map(|(label, _)| label).chain(grants.drain(..).map(|(label, _)| label)) {
+            let why =
+                format!("only an administrator's import takes {}s: log in as a user with the role admin", label.kind);
+            report.leave_out(label, why);
+        }
+    }
+    let mut security = Security::clone(rooms.image().security());
+    let users = plan_users(&mut security, users, &mut report).await;
+    let grants = plan_grants(&mut security, grants, &mut report).await;
+    Ok(Plan { steps, users, grants, report })
+}
+
+/// Tries each user on a copy of the cluster's security.
+async fn plan_users(draft: &mut Security, rows: Vec<(Label, users::Wanted)>, report: &mut Report) -> Vec<Secure> {
+    let mut changes = Vec::new();
+    for (number, (label, wanted)) in rows.into_iter().enumerate() {
+        if number >= USERS_MAX {
+            report.leave_out(label, format!("a cluster may have {USERS_MAX} users"));
+            continue;
+        }
+        match wanted.change().await.and_then(|change| draft.apply(change.clone()).map(|()| change)) {
+            Ok(change) => changes.push((label, change)),
+            Err(error) => report.leave_out(label, error),
+        }
+    }
+    changes
+}
+
+async fn plan_grants(draft: &mut Security, rows: Vec<(Label, Grant)>, report: &mut Report) -> Vec<Secure> {
+    let mut changes = Vec::new();
+    for (label, grant) in rows {
+        let change = SecurityChange::PutGrant(grant.clone());
+        match check_expressions(&grant).and_then(|()| draft.apply(change.clone())) {
+            Ok(()) => changes.push((label, change)),
+            Err(error) => report.leave_out(label, error),
+        }
+        tokio::task::yield_now().await;
+    }
+    changes
+}
+
+/// Gives each row its outcome.
+async fn secure(
+    rooms: &Rooms,
+    caller: &Caller,
+    rows: Vec<Secure>,
+) -> Result<Vec<(Label, Result<(), controller::Error>)>, NotSecured> {
+    let (labels, changes): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let results = match rooms.cluster.secure(caller, changes).await {
+        Ok(secured) => secured.results,
+        Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
+        Err(other) => return Err(other),
+    };
+    Ok(labels.into_iter().zip(results).collect())
+}
+
+async fn run(rooms: Rooms, caller: Caller, steps: Vec<Step>, grants: Vec<Secure>, report: watch::Sender<Report>) {
+    // A grant needs its virtual host, and the caller may need the grant for what follows.
+    let (vhosts, rest) = steps.split_at(steps.partition_point(|step| step.label.kind == Kind::Vhost));
+    let all = async {
+        propose(&rooms, &caller, vhosts, &report).await?;
+        for (label, outcome) in secure(&rooms, &caller, grants).await.map_err(|error| error.to_string())? {
+            report.send_modify(|report| report.count(label, outcome));
+        }
+        propose(&rooms, &caller, rest, &report).await
+    };
+    let state = match all.await {
+        Ok(()) => Stage::Done,
+        Err(why) => {
+            tracing::warn!(why, "the import of definitions stops");
+            Stage::Interrupted
+        }
+    };
+    rooms.cluster.spread(rooms.image().version).await;
+    report.send_modify(|report| report.state = state);
+    report.borrow().log();
+}
+
+/// Finishes one kind before the next begins: a binding needs its ends.
+async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
+    let mut logged = Instant::now();
+    let kinds: Vec<&[Step]> = steps.chunk_by(|one, next| one.label.kind == next.label.kind).collect();
+    for steps in kinds {
+        let at_once = match steps[0].label.kind {
+            // Of two rows with one name the later one counts.
+            Kind::Vhost | Kind::Policy => 1,
+            Kind::Queue => QUEUES_AT_ONCE,
+            _ => OTHERS_AT_ONCE,
+        };
+        let proposals = (0..steps.len())
+            .map(|at| async move { (at, rooms.queues.commit_drafted(caller, &steps[at].command).await) });
+        let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
+        while let Some((at, outcome)) = outcomes.next().await {
+            if let Err(TopologyFailure::Unavailable(why)) = outcome {
+                return Err(why);
+            }
+            report.send_modify(|report| report.count(steps[at].label.clone(), outcome));
+            report.send_modify(|report| report.remaining -= 1);
+            if logged.elapsed() >= LOG_EVERY {
+                logged = Instant::now();
+                tracing::info!(remaining = report.borrow().remaining, "definitions are being imported");
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! Permissions and topic permissions, in a request and in a definitions document. Both are grants.
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use model::controller::security::{Grant, GrantPlace, SecurityChange};
+use model::controller::{Image, TopologyError};
+use node_core::access::Caller;
+use node_core::cluster::NotSecured;
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Refusal;
+use super::fields::Fields;
+use super::request::declared;
+
+/// The parts of a place that a path names.
+#[derive(Default, Deserialize)]
+pub struct Which {
+    pub vhost: Option<String>,
+    pub user: Option<String>,
+    pub exchange: Option<String>,
+}
+
+/// Which of RabbitMQ's two lists is meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Of {
+    Names,
+    Topics,
+}
+
+impl Which {
+    fn select(&self, image: &Image, of: Of) -> Vec<Arc<Grant>> {
+        let fits = |wanted: &Option<String>, own: Option<&String>| wanted.is_none() || wanted.as_ref() == own;
+        let is_meant = |GrantPlace { user, vhost, exchange }: &GrantPlace| {
+            exchange.is_some() == (of == Of::Topics)
+                && fits(&self.user, Some(user))
+                && fits(&self.vhost, Some(vhost))
+                && fits(&self.exchange, exchange.as_ref())
+        };
+        image.security().rules.grants().iter().filter(|grant| is_meant(&grant.place)).cloned().collect()
+    }
+
+    pub fn views(&self, rooms: &Rooms, of: Of) -> Vec<Value> {
+        self.select(&rooms.image(), of).iter().map(|grant| view(grant)).collect()
+    }
+
+    /// Like `views`, but a user or a virtual host that does not exist is a page that does not.
+    fn page(&self, rooms: &Rooms, of: Of) -> Result<Vec<Value>, Refusal> {
+        let has_user = self.user.as_ref().is_none_or(|user| rooms.access.principal(user).is_some());
+        let has_vhost = self.vhost.as_ref().is_none_or(|vhost| rooms.queues.has_vhost(vhost));
+        if has_user && has_vhost { Ok(self.views(rooms, of)) } else { Err(Refusal::not_found()) }
+    }
+}
+
+fn view(Grant { place: GrantPlace { user, vhost, exchange }, configure, write, read }: &Grant) -> Value {
+    match exchange {
+        Some(exchange) => json!({ "user": user, "vhost": vhost, "exchange": exchange, "write": write, "read": read }),
+        None => json!({ "user": user, "vhost": vhost, "configure": configure, "write": write, "read": read }),
+    }
+}
+
+/// As in RabbitMQ, every expression must be given.
+pub fn read(user: String, vhost: String, of: Of, fields: &mut Fields) -> Result<Grant, TopologyError> {
+    let (exchange, configure) = match of {
+        Of::Names => (None, fields.required("configure")?),
+        Of::Topics => (Some(fields.required("exchange")?), String::new()),
+    };
+    let place = GrantPlace { user, vhost, exchange };
+    Ok(Grant { place, configure, write: fields.required("write")?, read: fields.required("read")? })
+}
+
+pub async fn list(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
+    which.page(&rooms, Of::Names).map(Json)
+}
+
+pub async fn list_topics(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
+    which.page(&rooms, Of::Topics).map(Json)
+}
+
+pub async fn one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Value>, Refusal> {
+    which.views(&rooms, Of::Names).pop().map(Json).ok_or_else(Refusal::not_found)
+}
+
+pub async fn topics_of_one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
+    Some(which.views(&rooms, Of::Topics)).filter(|views| !views.is_empty()).map(Json).ok_or_else(Refusal::not_found)
+}
+
+pub async fn set(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path((vhost, user)): Path<(String, String)>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    put(&rooms, &caller, read(user, vhost, Of::Names, &mut Fields::of_body(&body)?)?).await
+}
+
+pub async fn set_topic(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path((vhost, user)): Path<(String, String)>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    put(&rooms, &caller, read(user, vhost, Of::Topics, &mut Fields::of_body(&body)?)?).await
+}
+
+async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode, Refusal> {
+    let GrantPlace { user, vhost, exchange } = &grant.place;
+    let existed = rooms.image().security().rules.grant(user, vhost, exchange.as_deref()).is_some();
+    match rooms.cluster.secure_one(caller, SecurityChange::PutGrant(grant)).await {
+        Ok(_lagging) => Ok(declared(existed)),
+        // RabbitMQ answers 400 also for a user or a virtual host that does not exist.
+        Err(NotSecured::Refused(refused)) => Err(Refusal::bad_request(refused.message)),
+        Err(other) => Err(other.into()),
+    }
+}
+
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(which): Path<Which>,
+) -> Result<StatusCode, Refusal> {
+    remove(&rooms, &caller, &which, Of::Names).await
+}
+
+pub async fn delete_topics(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(which): Path<Which>,
+) -> Result<StatusCode, Refusal> {
+    remove(&rooms, &caller, &which, Of::Topics).await
+}
+
+/// Clients take a 404 for success, so only an image that the controller has confirmed may lack the grant.
+async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, Refusal> {
+    let unconfirmed = || Refusal::unavailable("the controller does not answer".to_owned());
+    let grants = which.select(&*rooms.confirmed_image().await.ok_or_else(unconfirmed)?, of);
+    if grants.is_empty() {
+        return Err(Refusal::not_found());
+    }
+    let changes = grants.iter().map(|grant| SecurityChange::RemoveGrant(grant.place.clone())).collect();
+    rooms.cluster.secure_all(caller, changes).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

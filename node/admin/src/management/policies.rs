@@ -1,0 +1,56 @@
+//! Policies: listed, set and deleted.
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use node_core::access::Caller;
+use node_core::queues::PolicyDeclaration;
+use node_core::rooms::Rooms;
+
+use super::Refusal;
+use super::fields::Fields;
+use super::request::{Named, Scope, declared};
+
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Vec<PolicyDeclaration>> {
+    Json(within(&rooms, &scope))
+}
+
+pub async fn one(
+    State(rooms): State<Rooms>,
+    scope: Scope,
+    Path(named): Path<Named>,
+) -> Result<Json<PolicyDeclaration>, Refusal> {
+    let found = within(&rooms, &scope).into_iter().find(|policy| policy.name == named.name);
+    found.map(Json).ok_or_else(Refusal::not_found)
+}
+
+pub async fn set(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(Named { vhost, name }): Path<Named>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let existed = rooms.image().topology.vhost(&vhost).ok_or_else(Refusal::not_found)?.policies.contains_key(&*name);
+    rooms.queues.set_policy(&caller, Fields::of_body(&body)?.policy(vhost, name)?).await?;
+    Ok(declared(existed))
+}
+
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(named): Path<Named>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.drop_policy(&caller, &named.vhost, &named.name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub fn within(rooms: &Rooms, scope: &Scope) -> Vec<PolicyDeclaration> {
+    rooms
+        .queues
+        .policy_reports()
+        .into_iter()
+        .map(|report| report.policy)
+        .filter(|policy| scope.has(&policy.vhost))
+        .collect()
+}

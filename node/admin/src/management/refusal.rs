@@ -1,0 +1,124 @@
+//! Errors as RabbitMQ's tools read them. Invariant: every error under `/api` but a failed health check is JSON with
+//! `error` and `reason`.
+
+use axum::Json;
+use axum::body::to_bytes;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use model::controller::{self, Code, TopologyError};
+use node_core::access;
+use node_core::cluster::NotSecured;
+use node_core::queues::TopologyFailure;
+use serde_json::json;
+
+/// Bytes of a rejection's text that are repeated.
+const REJECTION_BYTES_MAX: usize = 4 << 10;
+
+/// Why a request fails.
+#[derive(Debug)]
+pub struct Refusal {
+    status: StatusCode,
+    reason: String,
+}
+
+impl Refusal {
+    pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
+        Self { status, reason: reason.into() }
+    }
+
+    pub(super) fn not_found() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "Not Found")
+    }
+
+    pub(super) fn unavailable(reason: String) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+    }
+
+    pub fn forbidden(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, reason)
+    }
+
+    pub(super) fn bad_request(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason)
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let error = match self.status {
+            StatusCode::NOT_FOUND => "Object Not Found",
+            StatusCode::UNAUTHORIZED => "not_authorized",
+            StatusCode::FORBIDDEN => "forbidden",
+            StatusCode::METHOD_NOT_ALLOWED => "method_not_allowed",
+            StatusCode::SERVICE_UNAVAILABLE => "unavailable",
+            _ => "bad_request",
+        };
+        (self.status, Json(json!({ "error": error, "reason": self.reason }))).into_response()
+    }
+}
+
+impl From<TopologyError> for Refusal {
+    fn from(error: TopologyError) -> Self {
+        match error {
+            TopologyError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, error.to_string()),
+            _ => Self::bad_request(error.to_string()),
+        }
+    }
+}
+
+impl From<access::Refusal> for Refusal {
+    fn from(refusal: access::Refusal) -> Self {
+        match refusal {
+            access::Refusal::LoginRequired | access::Refusal::WrongLogin => Self::new(refusal.status(), "Login failed"),
+            access::Refusal::Role(_) => Self::new(StatusCode::UNAUTHORIZED, refusal.to_string()),
+            _ => Self::new(refusal.status(), refusal.to_string()),
+        }
+    }
+}
+
+impl From<access::Forbidden> for Refusal {
+    fn from(forbidden: access::Forbidden) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, forbidden.to_string())
+    }
+}
+
+impl From<controller::Error> for Refusal {
+    fn from(refused: controller::Error) -> Self {
+        if refused.code == Code::ResourceNotFound { Self::not_found() } else { Self::bad_request(refused.message) }
+    }
+}
+
+impl From<NotSecured> for Refusal {
+    fn from(why: NotSecured) -> Self {
+        match why {
+            NotSecured::Access(refusal) => refusal.into(),
+            NotSecured::Refused(refused) => refused.into(),
+            other => Self::unavailable(other.to_string()),
+        }
+    }
+}
+
+impl From<TopologyFailure> for Refusal {
+    fn from(failure: TopologyFailure) -> Self {
+        match failure {
+            TopologyFailure::Refused(error) => error.into(),
+            TopologyFailure::Forbidden(forbidden) => forbidden.into(),
+            TopologyFailure::Unavailable(why) => Self::unavailable(why),
+        }
+    }
+}
+
+/// Turns the plain text with which axum rejects a path, a query or a body into a [`Refusal`].
+pub async fn from_rejection(response: Response) -> Response {
+    let status = response.status();
+    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    if is_json || !status.is_client_error() {
+        return response;
+    }
+    if status == StatusCode::PAYLOAD_TOO_LARGE {
+        let reason = format!("The request has more than {} MiB: send it in parts.", super::BODY_BYTES_MAX >> 20);
+        return Refusal::new(status, reason).into_response();
+    }
+    let text = to_bytes(response.into_body(), REJECTION_BYTES_MAX).await.unwrap_or_default();
+    Refusal::new(status, String::from_utf8_lossy(&text)).into_response()
+}

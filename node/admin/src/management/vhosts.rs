@@ -1,0 +1,85 @@
+//! Virtual hosts: listed with the sums of their queues, declared and deleted.
+
+use std::collections::BTreeMap;
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use model::GroupId;
+use model::controller::topology::Vhost;
+use node_core::access::Caller;
+use node_core::queues::QueueStats;
+use node_core::rooms::Rooms;
+use serde_json::{Value, json};
+
+use super::fields::{Fields, UNDEFINED};
+use super::queues::Totals;
+use super::request::{Scope, declared};
+use super::{Refusal, node_name};
+
+pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
+    let all_stats = rooms.queues.all_queue_stats().await;
+    let image = rooms.image();
+    let visible = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
+    Json(visible.map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
+}
+
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+    let vhost =
+        rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(Refusal::not_found)?;
+    Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.all_queue_stats().await)))
+}
+
+pub async fn declare(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<StatusCode, Refusal> {
+    let existed = rooms.queues.has_vhost(&name);
+    match Fields::of_body(&body)?.vhost_metadata()? {
+        Some(metadata) => rooms.queues.describe_vhost(&caller, &name, metadata).await?,
+        None => rooms.queues.add_vhost(&caller, &name).await?,
+    }
+    Ok(declared(existed))
+}
+
+pub async fn delete(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, Refusal> {
+    rooms.queues.drop_vhost(&caller, &name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn view(rooms: &Rooms, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
+    let totals = Totals::of([vhost], all_stats);
+    let metadata = &vhost.metadata;
+    let mut view = json!({
+        "name": name, "metadata": metadata_view(vhost), "description": metadata.description, "tags": metadata.tags,
+        "default_queue_type": metadata.default_queue_type.as_deref().unwrap_or(UNDEFINED),
+        "tracing": false, "message_stats": totals.message_stats(),
+    });
+    totals.add_messages(&mut view);
+
+    // A virtual host runs wherever a node does.
+    for node in rooms.image().nodes.keys() {
+        view["cluster_state"][node_name(*node)] = if rooms.is_alive(*node) { "running" } else { "nodedown" }.into();
+    }
+    view
+}
+
+/// A virtual host as definitions show it.
+pub fn definition(name: &str, vhost: &Vhost) -> Value {
+    json!({ "name": name, "metadata": metadata_view(vhost) })
+}
+
+fn metadata_view(vhost: &Vhost) -> Value {
+    let mut view = json!({ "description": vhost.metadata.description, "tags": vhost.metadata.tags });
+    if let Some(kind) = &vhost.metadata.default_queue_type {
+        view["default_queue_type"] = kind.as_str().into();
+    }
+    view
+}

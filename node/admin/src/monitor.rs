@@ -1,0 +1,90 @@
+//! What needs attention, and the history of rates and backlogs.
+
+use axum::Json;
+use axum::extract::State;
+use node_core::monitor::{Backlog, Finding, Point, Severity, Span, Subject};
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::problem::{InQuery, Problem};
+use super::views::{FindingView, Health};
+use super::{groups, queues, topics};
+
+/// Whose history to report: that of one topic, group or queue, or else that of the cluster.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichHistory {
+    /// The name of a topic.
+    topic: Option<String>,
+    /// The id of a consumer group.
+    group: Option<String>,
+    /// The name of a queue.
+    queue: Option<String>,
+    /// The virtual host of the queue. The default is `/`.
+    vhost: Option<String>,
+    /// How far the history reaches back. The default is `hour`.
+    #[param(inline)]
+    span: Span,
+}
+
+/// Something that needs an operator's attention.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum Attention {
+    Finding(Finding),
+    Backlog(Backlog),
+}
+
+/// Rates and backlogs over time.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct HistoryReport {
+    /// The time of the first point, in ms since 1970; null without points.
+    first_ms: Option<i64>,
+    /// The time between two points, in ms.
+    step_ms: i64,
+    /// The points, oldest first.
+    points: Vec<Point>,
+    /// Whether a node's share is missing or a leader did not answer within the span, so that some figures are too low.
+    partial: bool,
+}
+
+/// Whether the cluster is healthy, with what to do if not
+#[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes and partitions", body = Health)))]
+pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
+    let findings: Vec<FindingView> = rooms.monitor.health().await.iter().map(FindingView::from).collect();
+    Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings })
+}
+
+/// What needs attention in the cluster now
+#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Attention>)))]
+pub async fn findings(State(rooms): State<Rooms>) -> Json<Vec<Attention>> {
+    let survey = rooms.monitor.survey().await;
+    let backlogs = survey.backlogs.into_iter().map(Attention::Backlog);
+    Json(survey.findings.into_iter().map(Attention::Finding).chain(backlogs).collect())
+}
+
+/// The rates and the backlog of the cluster, or of one topic, group or queue
+#[utoipa::path(get, path = "/v1/history", tag = "health", params(WhichHistory),
+    responses((status = 200, description = "The history since the nodes started, within the span", body = HistoryReport),
+        (status = "default", description = "The subject does not exist, or several are named", body = Problem, content_type = "application/problem+json")))]
+pub async fn history(
+    State(rooms): State<Rooms>,
+    InQuery(which): InQuery<WhichHistory>,
+) -> Result<Json<HistoryReport>, Problem> {
+    let subject = match (which.topic, which.group, which.queue) {
+        (None, None, None) => Subject::Cluster,
+        (Some(topic), None, None) => Subject::of_topic(&rooms.image(), topics::find(&rooms, &topic)?.id),
+        (None, Some(group), None) => Subject::Group(groups::find(&rooms, &group).await?.group),
+        (None, None, Some(queue)) => {
+            Subject::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
+        }
+        _ => return Err(Problem::bad_request("a history has one subject: give only one of topic, group and queue")),
+    };
+
+    let series = rooms.monitor.history(subject, which.span).await;
+    let step_ms = which.span.step_ms();
+    let first_ms = if series.points.is_empty() { None } else { Some(series.first * step_ms) };
+    Ok(Json(HistoryReport { first_ms, step_ms, points: series.points, partial: series.is_partial }))
+}

@@ -1,0 +1,246 @@
+//! Named cursors: lists, messages, creation, rules, seeks, redrives and removal.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::{AlterConfigs, Caller, Delete, Describe, Read};
+use node_core::cursors::{
+    Address, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
+};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::nodes::Trial;
+use super::problem::{InBody, InPath, InQuery, Problem};
+use super::queues::{PEEK_DEFAULT, REDRIVE_DEFAULT};
+use crate::gathered::GatheredJson;
+
+/// Which cursors to list.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichCursors {
+    /// Only the cursors of this stream, queue or topic.
+    stream: Option<String>,
+    /// The virtual host of `stream`. The default is `/`.
+    vhost: Option<String>,
+}
+
+/// The names in a cursor's path.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub struct Names {
+    /// The name of a stream or a queue, or else of a topic.
+    stream: String,
+    /// The name of the cursor.
+    cursor: String,
+}
+
+/// Where a cursor's log is.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichLog {
+    /// The virtual host of the stream or queue. The default is `/`.
+    vhost: Option<String>,
+    /// The partition, if the topic has several.
+    partition: Option<i32>,
+}
+
+/// Which messages of a cursor to look at.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichCursorMessages {
+    /// The virtual host of the stream or queue. The default is `/`.
+    vhost: Option<String>,
+    /// The partition, if the topic has several.
+    partition: Option<i32>,
+    /// The first offset to show. The default is the start of the log.
+    from: i64,
+    /// The number of messages, at most 1,000. The default is 10.
+    limit: Option<usize>,
+}
+
+/// A cursor to create.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct NewCursor {
+    /// The position of the first message. The default is the start of the log.
+    from: Option<SeekTo>,
+}
+
+/// A change of a cursor's rules.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CursorRules {
+    /// Values for `dead.letter.topic`, `delivery.limit`, `ordered.by` and `pins`. An empty value unsets its rule.
+    set: BTreeMap<String, String>,
+}
+
+/// Where a cursor goes on.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CursorSeek {
+    /// The position of the next message.
+    to: SeekTo,
+    /// Only say what would be done.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// The options of a cursor's redrive.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct CursorRedrive {
+    /// The most messages to make unread again. The default is 1,000.
+    limit: Option<u64>,
+    /// Only say what would be done.
+    dry_run: bool,
+}
+
+impl Names {
+    fn at<'a>(&'a self, log: &'a WhichLog) -> Address<'a> {
+        let vhost = log.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
+        Address { vhost, stream: &self.stream, partition: log.partition, name: &self.cursor }
+    }
+}
+
+/// The named cursors that the caller may see, with their counts and their lag in seconds
+#[utoipa::path(get, path = "/v1/cursors", tag = "cursors", params(WhichCursors),
+    responses((status = 200, description = "The cursors, sorted by topic, partition and name", body = Vec<NamedCursorReport>,
+        headers(("flotilla-incomplete" = String, description = "Present if cursors may be missing, and says why"))),
+        (status = "default", description = "The stream does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn list_cursors(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InQuery(which): InQuery<WhichCursors>,
+) -> Result<GatheredJson<NamedCursorReport>, Problem> {
+    let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
+    let topic = which.stream.map(|name| rooms.queues.topic_for(&caller, vhost, &name)).transpose()?;
+    Ok(GatheredJson(rooms.queues.gather_cursors(&caller, topic.as_deref()).await))
+}
+
+/// One named cursor with its consumers
+#[utoipa::path(get, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
+    responses((status = 200, description = "The cursor as its leader sees it", body = NamedCursorDetail),
+        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn describe_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+) -> Result<Json<NamedCursorDetail>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, Describe, names.at(&log))?;
+    Ok(Json(rooms.queues.cursor_detail(&cursor).await?))
+}
+
+/// Shows the unread, pending and dead messages of a named cursor without consuming them
+#[utoipa::path(get, path = "/v1/cursors/{stream}/{cursor}/messages", tag = "cursors", params(Names, WhichCursorMessages),
+    responses((status = 200, description = "The messages, in log order", body = Vec<CursorMessage>),
+        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn peek_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(which): InQuery<WhichCursorMessages>,
+) -> Result<Json<Vec<CursorMessage>>, Problem> {
+    let WhichCursorMessages { vhost, partition, from, limit } = which;
+    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
+    Ok(Json(rooms.queues.peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
+}
+
+/// Creates a named cursor
+#[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
+    request_body = NewCursor,
+    responses((status = 200, description = "Where the cursor begins", body = CursorMove),
+        (status = "default", description = "The cursor exists, its stream does not, or a limit is reached", body = Problem, content_type = "application/problem+json")))]
+pub async fn create_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+    InBody(new): InBody<NewCursor>,
+) -> Result<Json<CursorMove>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(rooms.queues.create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
+}
+
+/// Sets and unsets rules of a named cursor
+#[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}/rules", tag = "cursors", params(Names, WhichLog),
+    request_body = CursorRules,
+    responses((status = 200, description = "All rules that are set", body = BTreeMap<String, String>),
+        (status = "default", description = "The cursor does not exist, or a rule or its value is refused", body = Problem, content_type = "application/problem+json")))]
+pub async fn set_cursor_rules(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+    InBody(rules): InBody<CursorRules>,
+) -> Result<Json<BTreeMap<String, String>>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, AlterConfigs, names.at(&log))?;
+    Ok(Json(rooms.queues.set_rules(&caller, &cursor, rules.set).await?))
+}
+
+/// Moves a named cursor; pending messages stay pending
+#[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}/seek", tag = "cursors", params(Names, WhichLog),
+    request_body = CursorSeek,
+    responses((status = 200, description = "The cursor has moved, or the dry run has passed", body = CursorMove),
+        (status = "default", description = "The cursor does not exist, or the offset is past the end", body = Problem, content_type = "application/problem+json")))]
+pub async fn seek_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+    InBody(seek): InBody<CursorSeek>,
+) -> Result<Json<CursorMove>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(rooms.queues.move_cursor(&cursor, seek.to, seek.dry_run).await?))
+}
+
+/// Makes the dead messages of a named cursor unread again, in this cursor alone
+#[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}/redrive", tag = "cursors", params(Names, WhichLog),
+    request_body = CursorRedrive,
+    responses((status = 200, description = "How many messages are unread again, and why others stay dead", body = CursorRedriven),
+        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn redrive_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+    InBody(redrive): InBody<CursorRedrive>,
+) -> Result<Json<CursorRedriven>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(rooms.queues.redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run).await?))
+}
+
+/// Deletes a named cursor with its consumers, its pending messages and its waiting dead letters; records stay
+#[utoipa::path(delete, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
+    request_body = Trial,
+    responses((status = 200, description = "The cursor as it was before the deletion or the dry run", body = NamedCursorReport),
+        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_cursor(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(names): InPath<Names>,
+    InQuery(log): InQuery<WhichLog>,
+    InBody(trial): InBody<Trial>,
+) -> Result<Json<NamedCursorReport>, Problem> {
+    let cursor = rooms.queues.cursor_for(&caller, Delete, names.at(&log))?;
+    Ok(Json(rooms.queues.remove_cursor(&cursor, trial.dry_run).await?))
+}
+
+impl From<CursorError> for Problem {
+    fn from(error: CursorError) -> Self {
+        match error {
+            CursorError::Forbidden(forbidden) => forbidden.into(),
+            CursorError::Missing(detail) => Self::not_found(detail),
+            CursorError::Invalid(detail) => Self::unprocessable(detail),
+            CursorError::Refused(detail) => Self::conflict(detail),
+            CursorError::Unavailable(detail) => Self::unavailable(detail),
+        }
+    }
+}

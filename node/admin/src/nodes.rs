@@ -1,0 +1,136 @@
+//! Checks, drains, decommissions and removes nodes.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::NodeId;
+use node_core::access::Caller;
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::operations::Nothing;
+use super::problem::{InBody, InPath, Problem};
+use super::views::{CanStop, Leaving, RiskView};
+
+/// The options of a change.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Trial {
+    /// Only say what would be done.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The options of a drain or a decommission.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Taking {
+    /// Only say what would be done.
+    dry_run: bool,
+    /// Go on although partitions would stop, or lose a replica or a rack. The answer names these costs.
+    force: bool,
+}
+
+/// Whether a node can stop without a partition losing its majority
+#[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    responses((status = 200, description = "The answer, with the reasons if the node cannot stop", body = CanStop),
+        (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
+    let node = known(&rooms, node)?;
+    let risks: Vec<RiskView> = rooms.cluster.stop_risks(node).await.into_iter().map(RiskView::from).collect();
+    Ok(Json(CanStop { safe: risks.is_empty(), risks }))
+}
+
+/// Takes all leaderships from a node, before it is stopped
+#[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    request_body = Taking,
+    responses((status = 200, description = "The drain has begun, or the dry run has passed", body = Leaving),
+        (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
+pub async fn drain(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(node): InPath<u32>,
+    InBody(Taking { dry_run, force }): InBody<Taking>,
+) -> Result<Json<Leaving>, Problem> {
+    let node = known(&rooms, node)?;
+    let taken = match dry_run {
+        true => rooms.cluster.plan_drain(node, force).await?,
+        false => rooms.cluster.operated_by(&caller)?.drain(node, force).await?,
+    };
+    Ok(Json(taken.into()))
+}
+
+/// Takes all replicas from a node, before it is removed
+#[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    request_body = Taking,
+    responses((status = 200, description = "The decommission has begun, or the dry run has passed", body = Leaving),
+        (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
+pub async fn decommission(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(node): InPath<u32>,
+    InBody(Taking { dry_run, force }): InBody<Taking>,
+) -> Result<Json<Leaving>, Problem> {
+    let node = known(&rooms, node)?;
+    let taken = match dry_run {
+        true => rooms.cluster.plan_leaving(node, force).await?,
+        false => rooms.cluster.operated_by(&caller)?.decommission(node, force).await?,
+    };
+    Ok(Json(taken.into()))
+}
+
+/// Removes a decommissioned, stopped node from the cluster; its data folder cannot be used again
+#[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    request_body = Trial,
+    responses((status = 200, description = "The node is removed, or the dry run has passed", body = Nothing),
+        (status = "default", description = "The node is still in use", body = Problem, content_type = "application/problem+json")))]
+pub async fn remove(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(node): InPath<u32>,
+    InBody(trial): InBody<Trial>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.cluster.operated_by(&caller)?.remove_node(known(&rooms, node)?, trial.dry_run).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// Lets a drained node lead again
+#[utoipa::path(post, path = "/v1/nodes/{node}/undrain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    request_body = Nothing,
+    responses((status = 200, description = "The node is back in service", body = Nothing),
+        (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
+pub async fn undrain(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(node): InPath<u32>,
+    InBody(Nothing {}): InBody<Nothing>,
+) -> Result<Json<Nothing>, Problem> {
+    restore(&rooms, &caller, node).await
+}
+
+/// Lets a decommissioned node hold replicas again
+#[utoipa::path(post, path = "/v1/nodes/{node}/recommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
+    request_body = Nothing,
+    responses((status = 200, description = "The node is back in service", body = Nothing),
+        (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
+pub async fn recommission(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(node): InPath<u32>,
+    InBody(Nothing {}): InBody<Nothing>,
+) -> Result<Json<Nothing>, Problem> {
+    restore(&rooms, &caller, node).await
+}
+
+async fn restore(rooms: &Rooms, caller: &Caller, node: u32) -> Result<Json<Nothing>, Problem> {
+    rooms.cluster.operated_by(caller)?.restore(known(rooms, node)?).await?;
+    Ok(Json(Nothing {}))
+}
+
+fn known(rooms: &Rooms, node: u32) -> Result<NodeId, Problem> {
+    let node = NodeId(node);
+    match rooms.image().nodes.contains_key(&node) {
+        true => Ok(node),
+        false => Err(Problem::not_found(format!("there is no node {node}"))),
+    }
+}

@@ -1,0 +1,228 @@
+//! Plans, starts, watches and steers operations. An operation continues after its client disconnects.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::Sse;
+use axum::response::sse::{Event, KeepAlive};
+use axum::{Extension, Json};
+use futures::Stream;
+use futures::future::join_all;
+use model::controller::operations::MoveState;
+use model::controller::{Image, Operation, OperationKind, OperationState};
+use model::{NodeId, PartitionIndex};
+use node_core::access::Caller;
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use utoipa::ToSchema;
+
+use super::problem::{InBody, InPath, Problem};
+use super::views::{Begun, MoveView, OperationView, PlanView};
+
+/// How often a watched operation is checked for changes.
+const TELL: Duration = Duration::from_millis(500);
+
+/// The options of a rebalance.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Levelling {
+    /// Balance only leaderships, and copy no data.
+    #[serde(default)]
+    leaders_only: bool,
+}
+
+/// Where the replicas of a partition shall be.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Replicas {
+    /// Their nodes, the preferred leader first.
+    #[schema(value_type = Vec<u32>)]
+    nodes: Vec<NodeId>,
+}
+
+/// An empty object.
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Nothing {}
+
+/// What to do with an operation.
+#[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Steering {
+    /// Start no further moves.
+    Pause,
+    /// Continue a paused operation.
+    Resume,
+    /// End the operation, and revert the moves that are still copying.
+    Cancel,
+}
+
+fn view(operation: &Operation) -> OperationView {
+    let kind = match operation.kind {
+        OperationKind::Rebalance => "rebalance",
+        OperationKind::Move => "move",
+        OperationKind::Drain(_) => "drain",
+        OperationKind::Decommission(_) => "decommission",
+    };
+    let state = match operation.state {
+        OperationState::Running => "running",
+        OperationState::Paused => "paused",
+        OperationState::Cancelled => "cancelled",
+        OperationState::Finished => "finished",
+        OperationState::Failed => "failed",
+    };
+    OperationView {
+        id: operation.id,
+        kind: kind.to_owned(),
+        node: operation.kind.node().map(|node| node.0),
+        state: state.to_owned(),
+        started_ms: operation.started_ms,
+        changed_ms: operation.changed_ms,
+        total: operation.total,
+        finished: operation.finished,
+        bytes: operation.bytes,
+        bytes_done: operation.bytes_done,
+        note: operation.note.clone(),
+        moves: Vec::new(),
+    }
+}
+
+/// The operation with its moves and their progress.
+async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> OperationView {
+    let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
+        if operation.state.is_end() && !operation.done.contains(&place) {
+            return MoveView::cancelled(one);
+        }
+        let state = if operation.done.contains(&place) { MoveState::Done } else { image.move_state(one) };
+        let percent = match state {
+            MoveState::Copying => rooms.cluster.copied_percent(image, one).await,
+            _ => None,
+        };
+        MoveView::new(one, state, percent)
+    });
+    OperationView { moves: join_all(moves).await, ..view(operation) }
+}
+
+/// The running and the recently ended operations
+#[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "The operations, oldest first", body = Vec<OperationView>)))]
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
+    Json(rooms.image().operations.values().map(|operation| view(operation)).collect())
+}
+
+/// The partitions that move outside of any operation, such as those that Kafka's tools reassign
+#[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
+pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
+    let image = rooms.image();
+    let moves = rooms.cluster.reassignments().await;
+    let views = moves
+        .iter()
+        .map(async |one| MoveView::new(one, MoveState::Copying, rooms.cluster.copied_percent(&image, one).await));
+    Json(join_all(views).await)
+}
+
+/// An operation with its moves
+#[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
+    responses((status = 200, description = "The operation with its progress", body = OperationView),
+        (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
+    let image = rooms.image();
+    let operation = image.operations.get(&id).ok_or_else(|| unknown(id))?;
+    Ok(Json(whole(&rooms, &image, operation).await))
+}
+
+/// Follows an operation: one event for each change, the last when it has ended
+#[utoipa::path(get, path = "/v1/operations/{id}/events", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
+    responses((status = 200, description = "A stream of events, each with the whole operation", body = String, content_type = "text/event-stream"),
+        (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn watch(
+    State(rooms): State<Rooms>,
+    InPath(id): InPath<u64>,
+) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
+    if !rooms.image().operations.contains_key(&id) {
+        return Err(unknown(id));
+    }
+    let events = futures::stream::unfold((rooms, None, false), move |(rooms, told, ended)| async move {
+        if ended {
+            return None;
+        }
+        loop {
+            let image = rooms.image();
+            let operation = image.operations.get(&id)?.clone();
+            let now = whole(&rooms, &image, &operation).await;
+            let ended = operation.state.is_end();
+            if told.as_ref() != Some(&now) {
+                let event = Event::default().json_data(&now).unwrap_or_default();
+                return Some((Ok(event), (rooms, Some(now), ended)));
+            }
+            sleep(TELL).await;
+        }
+    });
+    Ok(Sse::new(events).keep_alive(KeepAlive::default()))
+}
+
+/// Pauses, resumes or cancels an operation
+#[utoipa::path(post, path = "/v1/operations/{id}/{verb}", tag = "operations",
+    params(("id" = u64, Path, description = "The operation's id"), ("verb" = Steering, Path, description = "pause, resume or cancel")),
+    request_body = Nothing,
+    responses((status = 200, description = "The operation is paused, resumed or cancelled", body = Nothing),
+        (status = "default", description = "The operation has ended, or does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn steer(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath((id, verb)): InPath<(u64, Steering)>,
+    InBody(Nothing {}): InBody<Nothing>,
+) -> Result<Json<Nothing>, Problem> {
+    if !rooms.image().operations.contains_key(&id) {
+        return Err(unknown(id));
+    }
+    let to = match verb {
+        Steering::Pause => OperationState::Paused,
+        Steering::Resume => OperationState::Running,
+        Steering::Cancel => OperationState::Cancelled,
+    };
+    rooms.cluster.operated_by(&caller)?.steer(id, to).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// What a rebalance would do; nothing is begun
+#[utoipa::path(post, path = "/v1/rebalance/plan", tag = "operations", request_body = Levelling,
+    responses((status = 200, description = "The moves, what does not move and why, and loads before and after", body = PlanView),
+        (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
+pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
+    Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
+}
+
+/// Plans and starts a rebalance
+#[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
+    responses((status = 200, description = "The operation that began; none if the cluster is balanced", body = Begun),
+        (status = "default", description = "Another operation is still running", body = Problem, content_type = "application/problem+json")))]
+pub async fn rebalance(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(what): InBody<Levelling>,
+) -> Result<Json<Begun>, Problem> {
+    Ok(Json(Begun { operation: rooms.cluster.operated_by(&caller)?.rebalance(what.leaders_only).await? }))
+}
+
+/// Moves the replicas of a partition
+#[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "operations",
+    params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
+    request_body = Replicas,
+    responses((status = 200, description = "The move has begun", body = Begun),
+        (status = "default", description = "The replicas cannot be placed on these nodes", body = Problem, content_type = "application/problem+json")))]
+pub async fn move_partition(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath((topic, partition)): InPath<(String, i32)>,
+    InBody(to): InBody<Replicas>,
+) -> Result<Json<Begun>, Problem> {
+    let operation =
+        rooms.cluster.operated_by(&caller)?.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
+    Ok(Json(Begun { operation: Some(operation) }))
+}
+
+fn unknown(id: u64) -> Problem {
+    Problem::not_found(format!("there is no operation {id}"))
+}

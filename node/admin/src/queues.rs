@@ -1,0 +1,203 @@
+//! Peek, purge, trim, redrive and seek.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::topology::{DEFAULT_VHOST, Queue};
+use node_core::access::{Action, Caller, Permit, Read, Write};
+use node_core::queues::{ConsumeError, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::problem::{InBody, InPath, InQuery, Problem};
+
+pub const PEEK_DEFAULT: usize = 10;
+pub const REDRIVE_DEFAULT: u64 = 1_000;
+
+/// Which messages to look at.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichMessages {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// The first offset to show. The default is the start of the queue.
+    from: i64,
+    /// The number of messages, at most 1,000. The default is 10.
+    limit: Option<usize>,
+    /// Whether to include the bodies.
+    body: bool,
+}
+
+/// The options of a purge.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Purge {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+}
+
+/// The options of a trim.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Trim {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// Also trim a queue of the type `stream`, a topic that is older than its queue, or one that groups may read.
+    force: bool,
+}
+
+/// The position from which the queue delivers next.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Seek {
+    /// The virtual host. The default is `/`.
+    #[serde(default)]
+    vhost: Option<String>,
+    /// The position from which the queue delivers next.
+    to: SeekTo,
+}
+
+/// The options of a redrive.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Redrive {
+    /// The virtual host of both queues; `/` if none is named.
+    vhost: Option<String>,
+    /// The target queue. By default each message returns to the queue that it died in.
+    to: Option<String>,
+    /// The most messages to move. The default is 1,000.
+    limit: Option<u64>,
+    /// The most messages to move per second. The default is no limit.
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    rate: Option<NonZeroU32>,
+}
+
+fn find_for<A: Action>(
+    rooms: &Rooms,
+    caller: &Caller,
+    action: A,
+    vhost: Option<&str>,
+    name: &str,
+) -> Result<Permit<A, Arc<Queue>>, Problem> {
+    rooms.queues.queue_for(caller, action, vhost.unwrap_or(DEFAULT_VHOST), name)?.ok_or_else(|| no_queue(name))
+}
+
+/// For its name and its figures, which the role alone shows.
+pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
+    rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
+}
+
+fn no_queue(name: &str) -> Problem {
+    Problem::not_found(format!("there is no queue {name}"))
+}
+
+/// Shows the messages of a queue without consuming them
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), WhichMessages),
+    responses((status = 200, description = "The messages, in log order", body = Vec<MessageReport>),
+        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn peek(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(queue): InPath<String>,
+    InQuery(which): InQuery<WhichMessages>,
+) -> Result<Json<Vec<MessageReport>>, Problem> {
+    let queue = find_for(&rooms, &caller, Read, which.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
+}
+
+/// Drops the messages of a queue that no consumer holds
+#[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
+    request_body = Purge,
+    responses((status = 200, description = "The messages are dropped", body = QueueChange),
+        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn purge(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(queue): InPath<String>,
+    InBody(purge): InBody<Purge>,
+) -> Result<Json<QueueChange>, Problem> {
+    let queue = find_for(&rooms, &caller, Read, purge.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.purge_and_report(&queue).await?))
+}
+
+/// Deletes the settled messages of a queue, to free the disks; a seek cannot bring them back
+#[utoipa::path(post, path = "/v1/queues/{queue}/trim", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
+    request_body = Trim,
+    responses((status = 200, description = "The settled messages are deleted", body = Trimmed),
+        (status = "default", description = "The queue does not exist, others may read its topic, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn trim(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(queue): InPath<String>,
+    InBody(trim): InBody<Trim>,
+) -> Result<Json<Trimmed>, Problem> {
+    let queue = find_for(&rooms, &caller, Read, trim.vhost.as_deref(), &queue)?;
+    Ok(Json(rooms.queues.trim(&caller, &queue, trim.force).await?))
+}
+
+/// Moves the position of a queue; acknowledged messages after it are delivered again
+#[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
+    request_body = Seek,
+    responses((status = 200, description = "The queue delivers from the new position", body = QueueChange),
+        (status = "default", description = "The queue does not exist, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn seek(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+    InBody(seek): InBody<Seek>,
+) -> Result<Json<QueueChange>, Problem> {
+    let queue = find_for(&rooms, &caller, Read, seek.vhost.as_deref(), &name)?;
+    Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
+}
+
+/// Sends the dead letters in a queue back to where they died, or to another queue
+#[utoipa::path(post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(("queue" = String, Path, description = "The queue that holds the dead letters")),
+    request_body = Redrive,
+    responses((status = 200, description = "How many messages moved or stayed; more may be waiting", body = Redriven),
+        (status = "default", description = "The queue does not exist, or has an exclusive consumer", body = Problem, content_type = "application/problem+json")))]
+pub async fn redrive(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(queue): InPath<String>,
+    InBody(redrive): InBody<Redrive>,
+) -> Result<Json<Redriven>, Problem> {
+    let vhost = redrive.vhost.as_deref();
+    let from = find_for(&rooms, &caller, Read, vhost, &queue)?;
+    let to = redrive.to.map(|to| find_for(&rooms, &caller, Write, vhost, &to)).transpose()?;
+    let limit = redrive.limit.unwrap_or(REDRIVE_DEFAULT);
+    Ok(Json(rooms.queues.redrive(&caller, &from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
+}
+
+impl From<NotSought> for Problem {
+    fn from(error: NotSought) -> Self {
+        match error {
+            NotSought::PastEnd(error) => Self::conflict(error.to_string()),
+            NotSought::Leader(error) => error.into(),
+            NotSought::Queue(error) => error.into(),
+        }
+    }
+}
+
+impl From<NotTrimmed> for Problem {
+    fn from(error: NotTrimmed) -> Self {
+        match error {
+            NotTrimmed::Forbidden(forbidden) => forbidden.into(),
+            NotTrimmed::Shared(_) | NotTrimmed::Stream => Self::conflict(error.to_string()),
+            NotTrimmed::GroupsUnknown | NotTrimmed::Leader(_) => Self::unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<ConsumeError> for Problem {
+    fn from(error: ConsumeError) -> Self {
+        match error {
+            ConsumeError::NotFound => Self::not_found(error.to_string()),
+            ConsumeError::Exclusive | ConsumeError::Stream => Self::conflict(error.to_string()),
+            ConsumeError::Unavailable(_) => Self::unavailable(error.to_string()),
+        }
+    }
+}

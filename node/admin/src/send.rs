@@ -1,0 +1,195 @@
+//! Single records and messages from scripts: produce to a topic, publish to an exchange.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::{Caller, Write};
+use node_core::base::message::properties;
+use node_core::log::{NewRecord, ProduceError};
+use node_core::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::problem::{InBody, InPath, Problem};
+use super::topics;
+
+/// How bytes are written in a JSON string.
+#[derive(Clone, Copy, Debug, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum BytesEncoding {
+    /// The bytes are the string in UTF-8.
+    #[default]
+    String,
+    /// The string is the bytes in base64.
+    Base64,
+}
+
+impl BytesEncoding {
+    fn decode(self, field: &str, text: String) -> Result<Bytes, Problem> {
+        match self {
+            Self::String => Ok(text.into()),
+            Self::Base64 => match STANDARD.decode(text) {
+                Ok(bytes) => Ok(bytes.into()),
+                Err(error) => Err(Problem::unprocessable(format!("the {field} is not base64: {error}"))),
+            },
+        }
+    }
+}
+
+/// A record to produce. With its key and headers it may have 60 KiB.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RecordToProduce {
+    /// The partition. The default is the one that Kafka's clients choose for the key, or 0 for a record without a key.
+    partition: Option<i32>,
+    /// The key. The default is none.
+    key: Option<String>,
+    /// The value. Null makes a tombstone, which deletes the key from a compacted topic.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required)]
+    value: Option<String>,
+    /// How the key and the value are written. The default is `string`.
+    #[serde(default)]
+    encoding: BytesEncoding,
+    /// The headers, as text by name.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    /// Only check the record, and say which partition would get it.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Where a record was appended.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ProducedRecord {
+    /// The number of the partition.
+    partition: i32,
+    /// The offset of the record; null in a dry run.
+    offset: Option<i64>,
+}
+
+/// A message to publish.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MessageToPublish {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// The exchange. Without one, the message goes to the queue that the routing key names.
+    #[serde(default)]
+    exchange: String,
+    /// The routing key. The default is empty.
+    #[serde(default)]
+    routing_key: String,
+    /// The message's properties by their AMQP names, such as `headers`, `priority` and `expiration`.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, serde_json::Value>)]
+    properties: Value,
+    /// The body.
+    body: String,
+    /// How the body is written. The default is `string`.
+    #[serde(default)]
+    body_encoding: BytesEncoding,
+    /// Only check the message, and say which queues would get it.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Where a message went.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PublishedMessage {
+    /// The names of the queues that have the message, or would get it in a dry run.
+    queues: Vec<String>,
+}
+
+/// Appends one record to a topic
+#[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
+    request_body = RecordToProduce,
+    responses((status = 200, description = "A majority has the record on disk, or the dry run has passed", body = ProducedRecord),
+        (status = "default", description = "The topic does not exist or refuses the record; after 503 the record may be stored", body = Problem, content_type = "application/problem+json")))]
+pub async fn produce(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(topic): InPath<String>,
+    InBody(record): InBody<RecordToProduce>,
+) -> Result<Json<ProducedRecord>, Problem> {
+    let key = record.key.map(|key| record.encoding.decode("key", key)).transpose()?;
+    let value = record.value.map(|value| record.encoding.decode("value", value)).transpose()?;
+    let headers = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let topic = rooms.access.authorize(&caller, Write, topics::find(&rooms, &topic)?)?;
+    let new = NewRecord { topic, partition: record.partition, key: key.as_deref(), value: value.as_deref(), headers };
+
+    let admitted = rooms.log.admit_record(&new)?;
+    let partition = admitted.partition();
+    if record.dry_run {
+        return Ok(Json(ProducedRecord { partition, offset: None }));
+    }
+
+    let offset = admitted.send().await?;
+    Ok(Json(ProducedRecord { partition, offset: Some(offset) }))
+}
+
+/// Publishes one message to an exchange or a queue
+#[utoipa::path(post, path = "/v1/messages", tag = "queues", request_body = MessageToPublish,
+    responses((status = 200, description = "A majority of each queue has the message on disk, or the dry run has passed", body = PublishedMessage),
+        (status = "default", description = "The message is refused, no queue would get it, or a queue did not confirm it", body = Problem, content_type = "application/problem+json")))]
+pub async fn publish(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(message): InBody<MessageToPublish>,
+) -> Result<Json<PublishedMessage>, Problem> {
+    let vhost = message.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
+    let properties =
+        properties::read(&message.properties).map_err(|error| Problem::unprocessable(error.to_string()))?;
+    let body = message.body_encoding.decode("body", message.body)?;
+    let request = PublishRequest::new(&caller, vhost, &message.exchange, &message.routing_key, &properties, body)?;
+
+    let routing = rooms.queues.admit(request)?.route().await?;
+    let queues = routing.queues().map(|queue| queue.name.clone()).collect();
+    let is_routed = if message.dry_run {
+        routing.unroutable().is_none()
+    } else {
+        matches!(routing.send().await?, Published::Routed)
+    };
+    if !is_routed {
+        return Err(Problem::conflict("no queue would get this message; check the routing key and the bindings"));
+    }
+    Ok(Json(PublishedMessage { queues }))
+}
+
+impl From<ProduceError> for Problem {
+    fn from(error: ProduceError) -> Self {
+        let status = match error {
+            ProduceError::Log(error) => return error.into(),
+            ProduceError::NoPartition { .. } => StatusCode::NOT_FOUND,
+            ProduceError::InternalTopic(_) => StatusCode::FORBIDDEN,
+            ProduceError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<Unpublishable> for Problem {
+    fn from(error: Unpublishable) -> Self {
+        let status = match error {
+            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
+            Unpublishable::NoExchange(..) => StatusCode::NOT_FOUND,
+            Unpublishable::InternalExchange(..) | Unpublishable::UserId { .. } => StatusCode::FORBIDDEN,
+            _ => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<NotConfirmed> for Problem {
+    fn from(error: NotConfirmed) -> Self {
+        if error.is_unavailable() { Self::unavailable(error.to_string()) } else { Self::conflict(error.to_string()) }
+    }
+}

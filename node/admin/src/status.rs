@@ -1,0 +1,128 @@
+//! The probes and the metrics of this node.
+
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use model::invariants::{self, InvariantId};
+use node_core::cursors::{CursorFigures, NamedCursorReport};
+use node_core::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
+use node_core::queues::QueueStats;
+use node_core::rooms::Rooms;
+use tokio::time::Instant;
+
+/// Counts a request and its seconds by route, so that clients cannot make up labels.
+pub async fn timed(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
+    let api = request.extensions().get::<MatchedPath>().map_or("other", MatchedPath::as_str).to_owned().into();
+    let started = Instant::now();
+    let response = next.run(request).await;
+    let label = ApiLabel { protocol: "admin", api };
+    rooms.metrics().requests.get_or_create(&label).observe(started.elapsed().as_secs_f64());
+    response
+}
+
+/// Whether the process runs
+#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The process runs", body = String, content_type = "text/plain")))]
+pub async fn live() -> &'static str {
+    "ok\n"
+}
+
+/// Whether this node can serve: it reaches a majority, and has caught up since its start
+#[utoipa::path(get, path = "/readyz", tag = "health", responses(
+    (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
+    (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
+pub async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
+    let readiness = rooms.cluster.readiness();
+    match readiness.ready {
+        true => (StatusCode::OK, "ready\n".to_owned()),
+        false => (StatusCode::SERVICE_UNAVAILABLE, readiness.reason + "\n"),
+    }
+}
+
+/// Metrics, in the text format of OpenMetrics
+#[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "This node's metrics", body = String,
+    content_type = "application/openmetrics-text")))]
+pub async fn metrics(State(rooms): State<Rooms>) -> Response {
+    // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.
+    let checks = InvariantId::ALL.iter().filter(|id| **id != InvariantId::DeadEntry);
+    rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
+    rooms.monitor.show_health();
+    rooms.access.show_days_left();
+    refresh_rafts(&rooms);
+    tokio::join!(refresh_lags(&rooms), refresh_cursors(&rooms));
+    refresh_queues(&rooms);
+    let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
+    (kind, rooms.metrics().encode()).into_response()
+}
+
+/// Each node reports the lags of the groups that it coordinates, so that each group appears once in the cluster.
+async fn refresh_lags(rooms: &Rooms) {
+    let groups = rooms.groups.groups_coordinated_here().await;
+    let lags = &rooms.metrics().lags;
+    lags.records.clear();
+    lags.seconds.clear();
+    lags.members.clear();
+    for group in groups {
+        let label = ConsumerGroupLabel { group: group.group.clone() };
+        lags.members.get_or_create(&label).set(i64::try_from(group.members.len()).unwrap_or(i64::MAX));
+        for row in group.partitions {
+            let (Some(lag), Some(seconds)) = (row.lag, row.lag_seconds) else { continue };
+            let label = LagLabel { group: group.group.clone(), topic: row.topic, partition: row.partition };
+            lags.records.get_or_create(&label).set(lag);
+            lags.seconds.get_or_create(&label).set(seconds);
+        }
+    }
+}
+
+/// Each node reports the named cursors of the logs that it leads.
+async fn refresh_cursors(rooms: &Rooms) {
+    let row = |cursor: NamedCursorReport| {
+        let CursorFigures { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds, .. } = cursor.figures?;
+        let label = CursorLabel { cursor: cursor.name, topic: cursor.topic, partition: cursor.partition };
+        Some((label, CursorRow { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds }))
+    };
+    let led = rooms.queues.cursors_led_here().await;
+    rooms.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
+}
+
+/// Each node reports the queues that it leads. What a stream retains is no backlog, so streams are left out.
+fn refresh_queues(rooms: &Rooms) {
+    let row = |stats: QueueStats| {
+        let QueueStats { counts, dead, traffic } = stats;
+        QueueRow {
+            ready: counts.ready,
+            unacked: counts.unacked,
+            delayed: counts.delayed,
+            consumers: counts.consumers,
+            oldest_unacked_seconds: counts.oldest_unacked_ms.unwrap_or(0) as f64 / 1_000.0,
+            published: traffic.published,
+            delivered: traffic.delivered,
+            redelivered: traffic.redelivered,
+            dead: dead.by_reason(),
+        }
+    };
+    let led = rooms.queues.queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
+    rooms
+        .metrics()
+        .queues
+        .show(led.map(|(queue, stats)| ((queue.vhost.clone(), queue.name.clone()), row(stats))).collect());
+}
+
+/// Leader and term of each raft are read when asked for, so that a group that left leaves the page too.
+fn refresh_rafts(rooms: &Rooms) {
+    let raft = &rooms.metrics().raft;
+    let term = &raft.term;
+    let leader = &raft.leader;
+    let is_leader = &raft.is_leader;
+    term.clear();
+    leader.clear();
+    is_leader.clear();
+    for report in rooms.cluster.groups() {
+        let label = GroupLabel { group: report.group.0 };
+        let led_by = rooms.leader(report.group).node;
+        let leads = led_by == Some(rooms.node_id());
+        term.get_or_create(&label).set(i64::try_from(report.term).unwrap_or(i64::MAX));
+        leader.get_or_create(&label).set(led_by.map_or(0, |node| node.0.into()));
+        is_leader.get_or_create(&label).set(leads.into());
+    }
+}

@@ -1,0 +1,146 @@
+//! Creates and deletes topics, and reads and changes their configs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::{ConfigResource, NewTopic, Source, Topic};
+use node_core::access::Caller;
+use node_core::cluster::{SettingChanged, random_topic_id};
+use node_core::config::units::kafka_setting;
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::operations::Nothing;
+use super::problem::{InBody, InPath, Problem};
+
+/// A topic to create.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TopicToCreate {
+    /// The name of the topic.
+    name: String,
+    /// The number of partitions. The default is the cluster's `num.partitions`.
+    partitions: Option<i32>,
+    /// The number of replicas of each partition. The default is the cluster's `default.replication.factor`.
+    replicas: Option<i16>,
+    /// Kafka's topic configs. Times and sizes may have a unit, such as `7d` or `10MB`.
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+    /// Only check the topic, and fill in the defaults.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// A new topic.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TopicCreated {
+    /// The name of the topic.
+    name: String,
+    /// The number of partitions.
+    partitions: i32,
+    /// The number of replicas of each partition.
+    replicas: i16,
+}
+
+/// One config of a topic.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TopicConfig {
+    /// The name of the config, as in Kafka.
+    key: &'static str,
+    /// The value in force.
+    value: Option<String>,
+    /// Whether the value was set on the topic. Otherwise it is inherited, or the default.
+    set: bool,
+}
+
+/// A change of a topic's configs. Either all keys change or none does.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct TopicConfigsChange {
+    /// The new values by key. Times and sizes may have a unit, such as `7d` or `10MB`.
+    set: BTreeMap<String, String>,
+    /// The keys to reset to their inherited or default value.
+    unset: Vec<String>,
+    /// If true, the change is checked and reported but not made.
+    dry_run: bool,
+}
+
+pub fn find(rooms: &Rooms, name: &str) -> Result<Arc<Topic>, Problem> {
+    rooms.image().topic(name).cloned().ok_or_else(|| Problem::not_found(format!("there is no topic {name}")))
+}
+
+fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
+    for (key, value) in &mut configs {
+        *value = kafka_setting(key, value, drop).map_err(Problem::unprocessable)?;
+    }
+    Ok(configs)
+}
+
+/// Creates a topic
+#[utoipa::path(post, path = "/v1/topics", tag = "topics", request_body = TopicToCreate,
+    responses((status = 200, description = "The topic is created, or the dry run has passed", body = TopicCreated),
+        (status = "default", description = "The topic exists, or its name, a number or a config is refused", body = Problem, content_type = "application/problem+json")))]
+pub async fn create_topic(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<TopicToCreate>,
+) -> Result<Json<TopicCreated>, Problem> {
+    let mut topic = NewTopic::named(wanted.name, random_topic_id());
+    topic.partitions = wanted.partitions.unwrap_or(topic.partitions);
+    topic.replication = wanted.replicas.unwrap_or(topic.replication);
+    topic.configs.extend(without_units(wanted.configs)?);
+
+    let created = rooms.cluster.create_topic(&caller, topic, wanted.dry_run).await?;
+    Ok(Json(TopicCreated { name: created.name, partitions: created.partitions, replicas: created.replication }))
+}
+
+/// Deletes a topic with its records, and the queue that lives in it
+#[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
+    request_body = Nothing,
+    responses((status = 200, description = "The topic is deleted", body = Nothing),
+        (status = "default", description = "The topic does not exist, or may not be deleted", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_topic(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(topic): InPath<String>,
+    InBody(Nothing {}): InBody<Nothing>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.cluster.delete_topic(&caller, find(&rooms, &topic)?.id).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// The configs of a topic
+#[utoipa::path(get, path = "/v1/topics/{topic}/configs", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
+    responses((status = 200, description = "All configs, with the values in force on this node", body = Vec<TopicConfig>),
+        (status = "default", description = "The topic does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn topic_configs(
+    State(rooms): State<Rooms>,
+    InPath(topic): InPath<String>,
+) -> Result<Json<Vec<TopicConfig>>, Problem> {
+    let topic = find(&rooms, &topic)?;
+    let mut configs = Vec::new();
+    for config in rooms.image().describe_topic(&topic, Some(rooms.node_id()), &Default::default()) {
+        configs.push(TopicConfig { key: config.name, value: config.value, set: config.source == Source::Topic });
+    }
+    Ok(Json(configs))
+}
+
+/// Changes configs of a topic
+#[utoipa::path(post, path = "/v1/topics/{topic}/configs", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
+    request_body = TopicConfigsChange,
+    responses((status = 200, description = "The configs whose value changed", body = Vec<SettingChanged>),
+        (status = "default", description = "The topic does not exist, or a key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+pub async fn change_topic_configs(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(topic): InPath<String>,
+    InBody(change): InBody<TopicConfigsChange>,
+) -> Result<Json<Vec<SettingChanged>>, Problem> {
+    let set = without_units(change.set)?;
+    Ok(Json(
+        rooms.cluster.change_configs(&caller, ConfigResource::Topic(topic), set, change.unset, change.dry_run).await?,
+    ))
+}

@@ -1,0 +1,242 @@
+//! Virtual hosts, policies, exchanges, queues and bindings.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::Caller;
+use node_core::queues::{
+    BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
+    Streams, VhostReport,
+};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::operations::Nothing;
+use super::problem::{InBody, InPath, InQuery, Problem};
+
+/// The options of a deletion.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Deletion {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// Delete an exchange only if it is the source of no binding.
+    if_unused: bool,
+}
+
+/// Narrows a list to one queue.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct OneQueue {
+    /// List only what belongs to the queue of this name.
+    queue: Option<String>,
+    /// The virtual host of that queue. The default is `/`.
+    vhost: Option<String>,
+}
+
+/// A virtual host to create.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewVhost {
+    /// The name of the virtual host.
+    name: String,
+}
+
+impl Deletion {
+    fn vhost(&self) -> &str {
+        self.vhost.as_deref().unwrap_or(DEFAULT_VHOST)
+    }
+}
+
+/// The queues
+#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "The queues, sorted by name", body = Vec<QueueReport>)))]
+pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
+    let Some(name) = only.queue else { return Json(rooms.queues.queue_reports().await) };
+    match rooms.queues.queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
+        Some(queue) => Json(vec![rooms.queues.queue_report(&queue).await]),
+        None => Json(Vec::new()),
+    }
+}
+
+/// Declares a queue; succeeds if an equivalent one exists
+#[utoipa::path(post, path = "/v1/queues", tag = "queues", request_body = QueueDeclaration,
+    responses((status = 200, description = "The queue exists", body = QueueReport),
+        (status = "default", description = "The declaration is refused, or the queue exists with other arguments", body = Problem, content_type = "application/problem+json")))]
+pub async fn declare_queue(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<QueueDeclaration>,
+) -> Result<Json<QueueReport>, Problem> {
+    Ok(Json(rooms.queues.declare_wanted_queue(&caller, wanted).await?))
+}
+
+/// Deletes a queue with its messages and bindings
+#[utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
+    request_body = Deletion,
+    responses((status = 200, description = "The queue is deleted", body = Nothing),
+        (status = "default", description = "The queue does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_queue(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(queue): InPath<String>,
+    InBody(deletion): InBody<Deletion>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.delete_queue(&caller, deletion.vhost(), &queue).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// Whether the queue type `stream` makes streams
+#[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200, description = "The switch", body = Streams)))]
+pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
+    Json(Streams { enabled: rooms.image().streams_enabled() })
+}
+
+/// Sets whether the queue type `stream` makes streams
+#[utoipa::path(post, path = "/v1/cluster/streams", tag = "queues", request_body = Streams,
+    responses((status = 200, description = "The switch is set", body = Streams),
+        (status = "default", description = "The cluster's upgrade is not finalized, or the controller does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn switch_streams(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<Streams>,
+) -> Result<Json<Streams>, Problem> {
+    rooms.queues.switch_streams(&caller, wanted).await?;
+    Ok(Json(wanted))
+}
+
+/// The virtual hosts
+#[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "The virtual hosts, sorted by name", body = Vec<VhostReport>)))]
+pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
+    Json(rooms.queues.vhost_reports())
+}
+
+/// Creates a virtual host; succeeds if it exists
+#[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
+    responses((status = 200, description = "The virtual host exists", body = Nothing),
+        (status = "default", description = "The virtual host is refused", body = Problem, content_type = "application/problem+json")))]
+pub async fn add_vhost(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<NewVhost>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.add_vhost(&caller, &wanted.name).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// Deletes a virtual host with its queues, their messages, and its exchanges
+#[utoipa::path(delete, path = "/v1/vhosts/{vhost}", tag = "queues", params(("vhost" = String, Path, description = "The virtual host's name")),
+    responses((status = 200, description = "The virtual host is deleted", body = Nothing),
+        (status = "default", description = "The virtual host does not exist, or is the default one", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_vhost(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(vhost): InPath<String>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.drop_vhost(&caller, &vhost).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// The policies
+#[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "The policies, sorted by virtual host and name", body = Vec<PolicyReport>)))]
+pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
+    Json(rooms.queues.policy_reports())
+}
+
+/// Creates or replaces a policy
+#[utoipa::path(post, path = "/v1/policies", tag = "queues", request_body = PolicyDeclaration,
+    responses((status = 200, description = "The policy is set", body = Nothing),
+        (status = "default", description = "The policy is refused", body = Problem, content_type = "application/problem+json")))]
+pub async fn set_policy(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<PolicyDeclaration>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.set_policy(&caller, wanted).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// Deletes a policy
+#[utoipa::path(delete, path = "/v1/policies/{policy}", tag = "queues", params(("policy" = String, Path, description = "The policy's name")),
+    request_body = Deletion,
+    responses((status = 200, description = "The policy is deleted", body = Nothing),
+        (status = "default", description = "The policy does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_policy(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(policy): InPath<String>,
+    InBody(deletion): InBody<Deletion>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.drop_policy(&caller, deletion.vhost(), &policy).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// The exchanges
+#[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "The exchanges, sorted by name", body = Vec<ExchangeReport>)))]
+pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
+    Json(rooms.queues.exchange_reports())
+}
+
+/// Declares an exchange; succeeds if an equivalent one exists
+#[utoipa::path(post, path = "/v1/exchanges", tag = "queues", request_body = ExchangeDeclaration,
+    responses((status = 200, description = "The exchange exists", body = ExchangeReport),
+        (status = "default", description = "The declaration is refused, or the exchange exists with other arguments", body = Problem, content_type = "application/problem+json")))]
+pub async fn declare_exchange(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<ExchangeDeclaration>,
+) -> Result<Json<ExchangeReport>, Problem> {
+    Ok(Json(rooms.queues.declare_wanted_exchange(&caller, wanted).await?))
+}
+
+/// Deletes an exchange with its bindings
+#[utoipa::path(delete, path = "/v1/exchanges/{exchange}", tag = "queues", params(("exchange" = String, Path, description = "The exchange's name")),
+    request_body = Deletion,
+    responses((status = 200, description = "The exchange is deleted", body = Nothing),
+        (status = "default", description = "The exchange does not exist, or is in use", body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_exchange(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(exchange): InPath<String>,
+    InBody(deletion): InBody<Deletion>,
+) -> Result<Json<Nothing>, Problem> {
+    rooms.queues.delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// The bindings
+#[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "The bindings, sorted by exchange and key", body = Vec<BindingReport>)))]
+pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
+    Json(match only.queue {
+        Some(name) => rooms.queues.binding_reports_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
+        None => rooms.queues.binding_reports(),
+    })
+}
+
+/// Binds a queue or an exchange to an exchange
+#[utoipa::path(post, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
+    responses((status = 200, description = "The binding exists", body = Nothing),
+        (status = "default", description = "The source or the destination does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn bind(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<BindingReport>,
+) -> Result<Json<Nothing>, Problem> {
+    let vhost = wanted.vhost.clone();
+    rooms.queues.bind(&caller, &vhost, wanted.into()).await?;
+    Ok(Json(Nothing {}))
+}
+
+/// Removes a binding; succeeds if it does not exist
+#[utoipa::path(delete, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
+    responses((status = 200, description = "The binding is removed, or did not exist", body = Nothing),
+        (status = "default", description = "The request is refused", body = Problem, content_type = "application/problem+json")))]
+pub async fn unbind(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<BindingReport>,
+) -> Result<Json<Nothing>, Problem> {
+    let vhost = wanted.vhost.clone();
+    rooms.queues.unbind(&caller, &vhost, wanted.into()).await?;
+    Ok(Json(Nothing {}))
+}

@@ -1,0 +1,160 @@
+//! The users of the cluster. No response holds a password, a hash or a key.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::security::{Presence, Role, SecurityChange, User, UserChange};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::{Caller, passwords};
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::problem::{InBody, InPath, Problem};
+use super::security::Changed;
+
+/// A user of the cluster.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct UserReport {
+    /// The name with which the user logs in.
+    pub name: String,
+    /// `admin`, `operator`, `viewer`, or RabbitMQ's `policymaker` or `management`. Null for a user of messages only.
+    pub role: Option<String>,
+    /// The user's tags, as RabbitMQ's tools see them.
+    pub tags: Vec<String>,
+    /// The SASL mechanisms that the user's password serves. PLAIN stands for AMQP and HTTP too.
+    pub mechanisms: Vec<String>,
+}
+
+/// A user to add, or what to change of one.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserFields {
+    /// The name of a new user.
+    name: Option<String>,
+    /// A new user without one logs in by certificate only.
+    password: Option<String>,
+    /// `admin`, `operator`, `viewer`, `policymaker`, `management` or `none`.
+    role: Option<String>,
+}
+
+/// The outcome of adding or removing a user.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct UserChanged {
+    #[serde(flatten)]
+    pub changed: Changed,
+    /// This node's `amqp.users` has the same name, which counts unless the cluster has it or requires logins.
+    pub is_also_configured: bool,
+}
+
+/// The users of the cluster
+#[utoipa::path(get, path = "/v1/users", tag = "security", operation_id = "list_users",
+    responses((status = 200, description = "The users, sorted by name", body = Vec<UserReport>),
+        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<UserReport>> {
+    Json(rooms.image().security().users.iter().map(|(name, user)| report(name, user)).collect())
+}
+
+fn report(name: &str, user: &User) -> UserReport {
+    let mut mechanisms: Vec<_> = user.password.scram.keys().map(|algorithm| algorithm.mechanism().to_owned()).collect();
+    if !mechanisms.is_empty() || user.password.imported.is_some() {
+        mechanisms.push("PLAIN".to_owned());
+    }
+    let role = user.roles().next().map(|role| role.name().to_owned());
+    UserReport { name: name.to_owned(), role, tags: user.tags.clone(), mechanisms }
+}
+
+/// Adds a user; an administrator also gets every grant in the default virtual host
+#[utoipa::path(post, path = "/v1/users", tag = "security", operation_id = "add_user", request_body = UserFields,
+    responses((status = 200, description = "The user exists", body = UserChanged),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn add(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(mut fields): InBody<UserFields>,
+) -> Result<Json<UserChanged>, Problem> {
+    let name = fields.name.take().ok_or_else(|| Problem::unprocessable("a new user needs a name"))?;
+    let is_admin = fields.role.as_deref() == Some(Role::Admin.name());
+    let change = fields.change(&rooms, &name, Presence::Absent).await?;
+    let added = make(&rooms, &caller, &name, change).await?;
+    if is_admin {
+        rooms.cluster.grant_everything(&caller, &name, DEFAULT_VHOST).await;
+    }
+    Ok(added)
+}
+
+/// Changes the password or the role of a user
+#[utoipa::path(post, path = "/v1/users/{user}", tag = "security", operation_id = "change_user", request_body = UserFields,
+    params(("user" = String, Path, description = "The name of the user")),
+    responses((status = 200, description = "The user is changed", body = UserChanged),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn change(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+    InBody(fields): InBody<UserFields>,
+) -> Result<Json<UserChanged>, Problem> {
+    if fields.name.as_ref().is_some_and(|other| *other != name) {
+        return Err(Problem::unprocessable("a user cannot be renamed: add one, and remove the other"));
+    }
+    let change = fields.change(&rooms, &name, Presence::Present).await?;
+    make(&rooms, &caller, &name, change).await
+}
+
+/// Removes a user, and ends its connections
+#[utoipa::path(delete, path = "/v1/users/{user}", tag = "security", operation_id = "remove_user",
+    params(("user" = String, Path, description = "The name of the user")),
+    responses((status = 200, description = "The user is removed", body = UserChanged),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn remove(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+) -> Result<Json<UserChanged>, Problem> {
+    make(&rooms, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
+}
+
+/// Copies the users of this node's amqp.users into the cluster, as operators with every grant
+#[utoipa::path(post, path = "/v1/login/adopt", tag = "security", operation_id = "adopt_users",
+    responses((status = 200, description = "The names of the users that the cluster lacked", body = Vec<String>),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn adopt(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Vec<String>>, Problem> {
+    Ok(Json(rooms.cluster.adopt_users(&caller).await?))
+}
+
+async fn make(
+    rooms: &Rooms,
+    caller: &Caller,
+    name: &str,
+    change: SecurityChange,
+) -> Result<Json<UserChanged>, Problem> {
+    let changed = Changed { lagging: rooms.cluster.secure_one(caller, change).await? };
+    let is_also_configured = rooms.config().listeners.amqp.users.named().any(|(configured, _)| configured == name);
+    Ok(Json(UserChanged { changed, is_also_configured }))
+}
+
+impl UserFields {
+    async fn change(self, rooms: &Rooms, name: &str, expected: Presence) -> Result<SecurityChange, Problem> {
+        let password = match &self.password {
+            Some(password) => Some(passwords::keys_of(password).await?),
+            None => None,
+        };
+        let user = rooms.image().security().users.get(name).cloned().unwrap_or_default();
+        let tags = self.role.map(|role| tags_with(&user, &role)).transpose()?;
+        Ok(SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags, password }))
+    }
+}
+
+/// Replaces the tags that give a role, and keeps the others.
+fn tags_with(user: &User, role: &str) -> Result<Vec<String>, Problem> {
+    let mut tags = user.tags.clone();
+    tags.retain(|tag| user.roles().all(|role| role.tag() != tag));
+    if role != "none" {
+        let unknown =
+            || Problem::unprocessable(format!("there is no role {role}: use admin, operator, viewer or none"));
+        tags.push(Role::named(role).ok_or_else(unknown)?.tag().to_owned());
+    }
+    Ok(tags)
+}

@@ -1,0 +1,326 @@
+//! The JSON bodies of the admin API. The command line reads them with the same types, also from older nodes, so a new
+//! field needs a default.
+
+use model::NodeId;
+use model::balance::{Load, Move, Plan, Risk, Stay};
+use model::controller::Topic;
+use model::controller::operations::MoveState;
+use node_core::cluster::{Difference, NodeReport, Taken};
+use node_core::monitor::Kind;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub use node_core::monitor::{Finding, Severity};
+use node_core::rooms::Rooms;
+
+/// A summary of the cluster.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub struct Cluster {
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub controller: Option<u32>,
+    pub topics: usize,
+    pub partitions: usize,
+    pub leaderless: usize,
+    /// How many of the nodes that founded the cluster have not registered yet.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub founders_missing: usize,
+    /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
+    #[serde(default)]
+    pub differences: Vec<Difference>,
+    /// A sentence for each node whose data folder contradicts this node's, because one of the two is an old copy.
+    #[serde(default)]
+    pub forks: Vec<String>,
+    pub nodes: Vec<NodeReport>,
+}
+
+/// The cluster's health, as one node judges it.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub struct Health {
+    /// Whether no finding is a problem.
+    pub healthy: bool,
+    /// The gravest first.
+    pub findings: Vec<FindingView>,
+}
+
+/// A finding in words.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub struct FindingView {
+    /// As in `/v1/findings` and the metric `flotilla_findings`.
+    pub kind: String,
+    pub severity: Severity,
+    /// The node that it is about, if it is about one.
+    pub node: Option<u32>,
+    /// What is so.
+    pub what: String,
+    /// What to do.
+    pub advice: String,
+}
+
+impl From<&Finding> for FindingView {
+    fn from(finding: &Finding) -> Self {
+        let Kind { name, severity } = finding.kind();
+        Self { kind: name.to_owned(), severity, node: finding.node(), what: finding.what(), advice: finding.advice() }
+    }
+}
+
+/// A topic with its partitions.
+#[derive(Serialize, ToSchema)]
+pub struct TopicView {
+    name: String,
+    id: String,
+    partitions: Vec<PartitionView>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct PartitionView {
+    partition: usize,
+    group: u32,
+    leader: Option<u32>,
+    epoch: i32,
+    replicas: Vec<u32>,
+}
+
+/// The cluster in one object.
+pub fn cluster(rooms: &Rooms) -> Cluster {
+    let topics = topics(rooms);
+    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    Cluster {
+        cluster_id: rooms.cluster_id(),
+        node_id: rooms.node_id().0,
+        controller: rooms.controller().map(|node| node.0),
+        topics: topics.len(),
+        partitions: partitions().count(),
+        leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
+        founders_missing: rooms.monitor.founders_missing(),
+        differences: rooms.cluster.differences(),
+        forks: rooms.cluster.forks(),
+        nodes: rooms.cluster.nodes(),
+    }
+}
+
+/// All topics by name.
+pub fn topics(rooms: &Rooms) -> Vec<TopicView> {
+    rooms.image().topics.values().map(|topic| view(rooms, topic)).collect()
+}
+
+fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
+    let partition = |(index, partition): (usize, &model::controller::Partition)| {
+        let leader = rooms.leader(partition.group);
+        PartitionView {
+            partition: index,
+            group: partition.group.0,
+            leader: leader.node.map(|node| node.0),
+            epoch: leader.epoch,
+            replicas: partition.nodes().iter().map(|node| node.0).collect(),
+        }
+    };
+    TopicView {
+        name: topic.name.to_string(),
+        id: topic.id.to_string(),
+        partitions: topic.partitions.iter().enumerate().map(partition).collect(),
+    }
+}
+
+/// A partition to move.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
+pub struct MoveView {
+    pub topic: String,
+    pub partition: i32,
+    /// Nodes before, the preferred leader first.
+    pub from: Vec<u32>,
+    /// Nodes afterwards.
+    pub to: Vec<u32>,
+    /// Bytes to copy; 0 if only another replica shall lead.
+    pub bytes: u64,
+    /// `waiting`, `copying`, `done`, `cancelled`, or `overtaken` by another change.
+    pub state: String,
+    /// How much of the log the new replicas hold.
+    pub copied_percent: Option<u8>,
+}
+
+/// What a rebalance would do.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct PlanView {
+    /// Bytes to copy in all.
+    pub bytes: u64,
+    pub moves: Vec<MoveView>,
+    /// Partitions that should move and do not.
+    pub stays: Vec<StayView>,
+    pub nodes: Vec<LoadView>,
+}
+
+/// A partition that should move and does not.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct StayView {
+    pub topic: String,
+    pub partition: i32,
+    pub why: String,
+}
+
+/// What a node carries before and after.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct LoadView {
+    pub node: u32,
+    pub replicas: usize,
+    pub replicas_after: usize,
+    pub leaders: usize,
+    pub leaders_after: usize,
+    pub bytes: u64,
+    pub bytes_after: u64,
+}
+
+/// A partition that would lose its majority.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct RiskView {
+    pub topic: String,
+    pub partition: i32,
+    /// Replicas in sync that would be left.
+    pub left: usize,
+    /// Replicas that it needs.
+    pub needed: usize,
+    /// Whether waiting cannot help: it has one or two replicas, and needs them all.
+    #[serde(default)]
+    pub unavoidable: bool,
+}
+
+/// A long-running operation and its progress.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
+pub struct OperationView {
+    pub id: u64,
+    /// `rebalance`, `move`, `drain` or `decommission`.
+    pub kind: String,
+    /// The node that is drained or decommissioned, if any.
+    pub node: Option<u32>,
+    /// `running`, `paused`, `cancelled`, `finished` or `failed`.
+    pub state: String,
+    /// When the operation started, in ms since 1970.
+    pub started_ms: i64,
+    /// When the operation last changed, in ms since 1970.
+    pub changed_ms: i64,
+    /// Partitions to move, or leaderships to hand over.
+    pub total: u32,
+    /// How many of them are done.
+    pub finished: u32,
+    /// Bytes to copy.
+    pub bytes: u64,
+    /// Bytes of the moves that are done.
+    pub bytes_done: u64,
+    /// What it waits for, or how it ended.
+    pub note: String,
+    /// The moves; empty unless the operation is requested by id. An ended operation keeps the first 150.
+    #[serde(default)]
+    pub moves: Vec<MoveView>,
+}
+
+impl OperationView {
+    /// Whether the operation has ended, with or without success.
+    pub fn is_over(&self) -> bool {
+        !matches!(self.state.as_str(), "running" | "paused")
+    }
+}
+
+/// The operation that a request started.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Begun {
+    /// The id of the operation; null in a dry run or if there was nothing to do.
+    pub operation: Option<u64>,
+}
+
+/// Whether a node can stop.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct CanStop {
+    /// Every partition keeps a majority of replicas in sync.
+    pub safe: bool,
+    /// The partitions that would lose their majority.
+    pub risks: Vec<RiskView>,
+}
+
+/// The result of a request to drain or decommission.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Leaving {
+    /// The id of the operation; null in a dry run.
+    pub operation: Option<u64>,
+    /// The planned moves; only in the dry run of a decommission.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub moves: Vec<MoveView>,
+    /// What partitions lose by it, in words.
+    #[serde(default)]
+    pub costs: Vec<String>,
+}
+
+impl From<Taken> for Leaving {
+    fn from(Taken { operation, moves, costs }: Taken) -> Self {
+        Self { operation, moves: moves.iter().map(MoveView::planned).collect(), costs }
+    }
+}
+
+/// The result of a leadership transfer.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct LedBy {
+    /// The id of the node that leads.
+    #[schema(value_type = u32)]
+    pub node: NodeId,
+}
+
+impl From<Risk> for RiskView {
+    fn from(risk: Risk) -> Self {
+        let Risk { topic, index, left, needed, is_unavoidable } = risk;
+        Self { topic, partition: index.0, left, needed, unavoidable: is_unavoidable }
+    }
+}
+
+impl MoveView {
+    pub fn new(one: &Move, state: MoveState, copied_percent: Option<u8>) -> Self {
+        let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let state = match state {
+            MoveState::Waiting => "waiting",
+            MoveState::Copying => "copying",
+            MoveState::Done => "done",
+            MoveState::Overtaken => "overtaken",
+        };
+        let topic = one.topic.clone();
+        let partition = one.index.0;
+        let from = numbers(&one.from);
+        let to = numbers(&one.to);
+        let bytes = one.bytes;
+        Self { topic, partition, from, to, bytes, state: state.to_owned(), copied_percent }
+    }
+
+    /// A move that was not done when its operation ended.
+    pub fn cancelled(one: &Move) -> Self {
+        Self { state: "cancelled".to_owned(), ..Self::planned(one) }
+    }
+
+    pub fn planned(one: &Move) -> Self {
+        Self::new(one, MoveState::Waiting, None)
+    }
+}
+
+impl PlanView {
+    /// In the order of the plan; nodes by id.
+    pub fn new(plan: Plan) -> Self {
+        let load = |(node, after): (&NodeId, &Load)| {
+            let before = plan.before.get(node).copied().unwrap_or_default();
+            LoadView {
+                node: node.0,
+                replicas: before.replicas,
+                replicas_after: after.replicas,
+                leaders: before.leaders,
+                leaders_after: after.leaders,
+                bytes: before.bytes,
+                bytes_after: after.bytes,
+            }
+        };
+        let stay =
+            |stay: &Stay| StayView { topic: stay.topic.clone(), partition: stay.index.0, why: stay.why.to_string() };
+        Self {
+            bytes: plan.bytes(),
+            moves: plan.moves.iter().map(MoveView::planned).collect(),
+            stays: plan.stays.iter().map(stay).collect(),
+            nodes: plan.after.iter().map(load).collect(),
+        }
+    }
+}

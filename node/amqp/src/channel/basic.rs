@@ -1,0 +1,155 @@
+//! Methods of class basic, except those in `publish`, `acknowledge` and `consumers`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use model::controller::topology::max_rate;
+use model::cursor::ackset::{Reason, Verdict};
+use node_core::access::Read;
+use node_core::cluster::ConsumerReport;
+use node_core::queues::replies::PSEUDO_QUEUE;
+use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
+use tokio::sync::mpsc;
+use wire::amqp::ShortStr;
+use wire::amqp::method::basic::{self, Method};
+
+use super::acknowledge::Held;
+use super::consumers::{Consumer, credit, readable, traced};
+use super::queues::{clamp, unanswered};
+use super::{Channel, argument, text};
+use crate::assembly::Content;
+use crate::failure::{Result, failure};
+use crate::outbox;
+
+/// The capacity of a consumer's event channel. Each event holds a few messages.
+const EVENTS: usize = 4;
+
+impl Channel {
+    pub(super) async fn basic(&mut self, method: Method, content: Option<Content>) -> Result<()> {
+        match method {
+            Method::Publish(publish) => self.publish(publish, content).await,
+            Method::Ack(ack) => self.acknowledge(&ack),
+            Method::Nack(nack) => self.nack(&nack),
+            Method::Reject(reject) => self.reject(&reject),
+            Method::Qos(qos) => self.qos(&qos),
+            Method::Consume(consume) => self.consume(consume).await,
+            Method::Cancel(cancel) => {
+                self.all_arrived().await;
+                self.cancel_for_client(&cancel.consumer_tag).await;
+                self.replies.take_if(|replies| replies.tag == cancel.consumer_tag);
+                self.answer(basic::CancelOk { consumer_tag: cancel.consumer_tag }, cancel.no_wait);
+                Ok(())
+            }
+            Method::CancelOk(_) => Ok(()),
+            Method::Get(get) => self.get(&get).await,
+            Method::RecoverAsync(recover) => self.recover(recover.requeue),
+            Method::Recover(recover) => {
+                self.recover(recover.requeue)?;
+                self.put(basic::RecoverOk {});
+                Ok(())
+            }
+            other => Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
+        }
+    }
+
+    /// Applies at once, to existing consumers too.
+    fn qos(&mut self, qos: &basic::Qos) -> Result<()> {
+        if qos.prefetch_size != 0 {
+            return Err(failure!(NotImplemented, "prefetch_size!=0 ({})", qos.prefetch_size));
+        }
+        if qos.global {
+            self.unacked.prefetch = qos.prefetch_count;
+        } else {
+            self.consumers.prefetch = qos.prefetch_count;
+        }
+        self.consumers.set_credit(self.unacked.prefetch);
+        self.put(basic::QosOk {});
+        Ok(())
+    }
+
+    async fn consume(&mut self, consume: basic::Consume) -> Result<()> {
+        let tag = match text(&consume.consumer_tag)? {
+            "" => {
+                ShortStr::shortened(&format!("amq.ctag-{:016x}{:016x}", rand::random::<u64>(), rand::random::<u64>()))
+            }
+            _ => consume.consumer_tag,
+        };
+        if self.consumers.has(&tag) || self.replies.as_ref().is_some_and(|replies| replies.tag == tag) {
+            return Err(failure!(NotAllowed, "attempt to reuse consumer tag '{}'", tag.to_string_lossy()));
+        }
+        if *consume.queue == *PSEUDO_QUEUE.as_bytes() {
+            return self.consume_replies(tag, consume.no_ack, consume.no_wait);
+        }
+        let queue = self.named(Read, &consume.queue)?;
+        self.all_arrived().await;
+        let priority = match consume.arguments.get("x-priority") {
+            Some(value) => {
+                value.as_integer().ok_or_else(|| failure!(PreconditionFailed, "x-priority is no integer"))?
+            }
+            None => 0,
+        };
+        let max_rate = consume.arguments.get("x-max-rate").map(|value| max_rate("x-max-rate", &argument(&value)));
+        let spec = ConsumerSpec {
+            credit: credit(consume.no_ack, self.consumers.prefetch, self.unacked.prefetch),
+            priority: i32::try_from(priority).unwrap_or(0),
+            exclusive: consume.exclusive,
+            max_rate: max_rate.transpose().map_err(|error| failure!(PreconditionFailed, "{error}"))?,
+        };
+        let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
+        let (events, inbox) = mpsc::channel(EVENTS);
+        let queues = &self.session.rooms().queues;
+        queues.warn_unless_stream(&queue);
+        let subscribed = if queue.is_stream() {
+            let reader = self.following(&queue, &consume.arguments, consume.no_ack)?;
+            queues.follow(&queue, reader, events).await
+        } else {
+            queues.consume(&queue, spec, events).await
+        };
+        let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
+        let backlog = VecDeque::new();
+        let no_ack = consume.no_ack;
+        let number = subscription.number();
+        let report = ConsumerReport { queue: queue.partition_group, number, no_ack, exclusive, priority, max_rate };
+        self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
+        self.watch(&subscription);
+        self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, consume.no_wait);
+        self.consumers
+            .insert(tag, Consumer { queue: queue.into_inner(), subscription, events: inbox, backlog, no_ack });
+        Ok(())
+    }
+
+    async fn get(&mut self, get: &basic::Get) -> Result<()> {
+        let queue = self.named(Read, &get.queue)?;
+        self.all_arrived().await;
+        loop {
+            let got = self.session.rooms().queues.get(&queue).await;
+            let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
+            let Some(Got { delivered, remaining, subscription }) = got else {
+                self.put(basic::GetEmpty {});
+                return Ok(());
+            };
+            let traced = traced(self.session.rooms(), &queue, &delivered);
+            let Delivered { offset, failures, .. } = delivered;
+            let held = Held { subscription: Arc::new(subscription), offset, failures, traced, _slot: None };
+            let Some((content, properties)) = readable(&delivered, &queue) else {
+                held.settle(Verdict::Reject(Reason::Failed));
+                continue;
+            };
+            let delivery_tag = self.unacked.next_tag();
+            let message_count = clamp(remaining);
+            let redelivered = delivered.redelivered;
+            let exchange = content.exchange;
+            let routing_key = content.routing_key;
+            let ok = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
+            let whole = outbox::Content { properties: &properties, body: &content.body };
+            self.session.outbox.put_content(self.number, ok, &whole);
+            if get.no_ack {
+                held.settle(Verdict::Accept);
+            } else {
+                self.watch(&held.subscription);
+                self.unacked.hold(delivery_tag, held);
+            }
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the outbox. Invariant:
+//! a cancelled consumer gets nothing more; its undelivered messages are requeued.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use model::controller::topology::Queue;
+use model::cursor::ackset::{Reason, Verdict};
+use node_core::access::Read;
+use node_core::base::message::Content;
+use node_core::base::trace::{Operation, Traced, age_ms};
+use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
+use tokio::sync::mpsc;
+use wire::amqp::method::basic;
+use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
+
+use super::acknowledge::{GIVEN_BACK, Held};
+use super::{Channel, streams};
+use crate::Rooms;
+use crate::failure::Result;
+use crate::outbox::{self, Outbox};
+
+/// The credit of a `no_ack` consumer.
+const UNACKNOWLEDGED_CREDIT: u32 = 1000;
+/// How long cancel-ok waits for the deletion of an auto-delete queue, which stays if another consumer has just come.
+const DELETED_WITHIN: Duration = Duration::from_secs(3);
+
+pub(super) struct Consumer {
+    pub queue: Arc<Queue>,
+    pub subscription: Arc<Subscription>,
+    pub events: mpsc::Receiver<QueueEvent>,
+    /// Messages that are not yet sent to the client.
+    pub backlog: VecDeque<Delivered>,
+    /// Deliveries count as acknowledged.
+    pub no_ack: bool,
+}
+
+impl Consumer {
+    fn give_back_backlog(&mut self) {
+        self.backlog.drain(..).for_each(|message| self.subscription.settle(message.offset, GIVEN_BACK));
+    }
+
+    /// Requeues the late messages of a cancelled consumer. Returns whether it still has unsettled deliveries.
+    fn is_held(&mut self, context: &mut Context<'_>) -> bool {
+        while let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
+            if let QueueEvent::Delivered(messages) = event {
+                self.backlog.extend(messages);
+            }
+        }
+        self.give_back_backlog();
+        Arc::strong_count(&self.subscription) > 1
+    }
+}
+
+pub(super) enum ConsumerEvent {
+    Delivery(ShortStr, Delivered),
+    Cancelled(ShortStr, String),
+}
+
+#[derive(Default)]
+pub(super) struct Consumers {
+    by_tag: BTreeMap<ShortStr, Consumer>,
+    /// Cancelled consumers that still have unsettled deliveries.
+    retired: Vec<Consumer>,
+    /// The tag of the consumer that was served last.
+    served: ShortStr,
+    /// The limit for each consumer; 0 means none.
+    pub prefetch: u16,
+}
+
+/// Messages that a consumer may hold, given its own limit and its channel's; 0 is none.
+pub(super) fn credit(no_ack: bool, own: u16, of_channel: u16) -> u32 {
+    let limits = [own, of_channel].into_iter().filter(|limit| *limit > 0).map(u32::from);
+    if no_ack { UNACKNOWLEDGED_CREDIT } else { limits.min().unwrap_or(CREDIT_MAX) }
+}
+
+impl Consumers {
+    pub(super) fn has(&self, tag: &ShortStr) -> bool {
+        self.by_tag.contains_key(tag)
+    }
+
+    pub(super) fn insert(&mut self, tag: ShortStr, consumer: Consumer) {
+        self.by_tag.insert(tag, consumer);
+    }
+
+    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
+    /// and must be requeued.
+    pub(super) fn retire(&mut self, tag: &ShortStr) {
+        if let Some(mut consumer) = self.by_tag.remove(tag) {
+            consumer.subscription.retire();
+            while let Ok(QueueEvent::Delivered(messages)) = consumer.events.try_recv() {
+                consumer.backlog.extend(messages);
+            }
+            consumer.give_back_backlog();
+            self.retired.push(consumer);
+        }
+    }
+
+    /// Updates the credit of every consumer from the current prefetch limits.
+    pub(super) fn set_credit(&self, of_channel: u16) {
+        for consumer in self.by_tag.values() {
+            consumer.subscription.set_credit(credit(consumer.no_ack, self.prefetch, of_channel));
+        }
+    }
+
+    /// The next event, round-robin over the consumers. Waits for room in the outbox, and yields deliveries only if
+    /// `may_deliver` is set. Cancel safe.
+    pub(super) async fn next(&mut self, outbox: &Outbox, may_deliver: bool) -> ConsumerEvent {
+        let mut room = std::pin::pin!(outbox.room_for_deliveries());
+        let mut has_room = false;
+        std::future::poll_fn(|context| {
+            self.retired.retain_mut(|consumer| consumer.is_held(context));
+            has_room = has_room || room.as_mut().poll(context).is_ready();
+            if has_room { self.poll(context, may_deliver) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>, may_deliver: bool) -> Poll<ConsumerEvent> {
+        let served = self.served.clone();
+        let behind = (std::ops::Bound::Excluded(&served), std::ops::Bound::Unbounded);
+        let mut found = self.by_tag.range_mut(behind).find_map(|(tag, one)| one.poll(tag, context, may_deliver));
+        if found.is_none() {
+            found = self.by_tag.range_mut(..=&served).find_map(|(tag, one)| one.poll(tag, context, may_deliver));
+        }
+        match found {
+            Some(event) => {
+                if let ConsumerEvent::Delivery(tag, _) = &event {
+                    self.served = tag.clone();
+                }
+                Poll::Ready(event)
+            }
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl Consumer {
+    fn poll(&mut self, tag: &ShortStr, context: &mut Context<'_>, may_deliver: bool) -> Option<ConsumerEvent> {
+        while self.backlog.is_empty() {
+            match self.events.poll_recv(context) {
+                Poll::Ready(Some(QueueEvent::Delivered(messages))) => self.backlog.extend(messages),
+                Poll::Ready(Some(QueueEvent::Cancelled(why))) => {
+                    return Some(ConsumerEvent::Cancelled(tag.clone(), why));
+                }
+                Poll::Ready(None) => {
+                    return Some(ConsumerEvent::Cancelled(tag.clone(), "the subscription ended".to_owned()));
+                }
+                Poll::Pending => return None,
+            }
+        }
+        may_deliver.then(|| self.backlog.pop_front().map(|message| ConsumerEvent::Delivery(tag.clone(), message)))?
+    }
+}
+
+impl Channel {
+    /// Waits until an auto-delete queue has gone with its last consumer: a client that declares the name again must get
+    /// a new queue.
+    pub(super) async fn cancel_for_client(&mut self, tag: &ShortStr) {
+        let queues = self.session.rooms().queues.clone();
+        let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
+            return self.cancel(tag);
+        };
+        let is_last = queue.spec.auto_delete && queues.counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
+        self.cancel(tag);
+        if is_last {
+            queues.is_deleted_within(&queue, DELETED_WITHIN).await;
+        }
+    }
+
+    fn cancel(&mut self, tag: &ShortStr) {
+        self.consumers.retire(tag);
+        self.listed.report().consumers.remove(&*tag.to_string_lossy());
+    }
+
+    pub(super) fn consumer_event(&mut self, event: ConsumerEvent) -> Result<()> {
+        match event {
+            ConsumerEvent::Delivery(tag, message) => {
+                self.check_consumer(&tag)?;
+                self.deliver(tag, message);
+            }
+            ConsumerEvent::Cancelled(consumer_tag, why) => {
+                self.cancel(&consumer_tag);
+                tracing::debug!(consumer = ?consumer_tag, why, "a consumer is cancelled");
+                if self.session.cancels_notified {
+                    self.put(basic::Cancel { consumer_tag, no_wait: true });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a consumer may no longer read its queue.
+    pub(super) fn check_consumers(&mut self) -> Result<()> {
+        let tags: Vec<ShortStr> = self.consumers.by_tag.keys().cloned().collect();
+        tags.iter().try_for_each(|tag| self.check_consumer(tag))
+    }
+
+    fn check_consumer(&mut self, tag: &ShortStr) -> Result<()> {
+        let Some(consumer) = self.consumers.by_tag.get(tag) else { return Ok(()) };
+        if let Err(forbidden) = self.session.authorize(Read, &consumer.queue) {
+            // The client is not at fault, so its deliveries are requeued without a failure.
+            drop(self.unacked.take_all());
+            return Err(forbidden.into());
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {
+        let Some(consumer) = self.consumers.by_tag.get(&consumer_tag) else { return };
+        let traced = traced(self.session.rooms(), &consumer.queue, &message);
+        let Delivered { offset, failures, .. } = message;
+        let slot = self.unacked.slot.clone();
+        let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced, _slot: Some(slot) };
+        let Some((content, properties)) = readable(&message, &consumer.queue) else {
+            return held.settle(Verdict::Reject(Reason::Failed));
+        };
+        let delivery_tag = self.unacked.next_tag();
+        let no_ack = consumer.no_ack;
+        let Content { exchange, routing_key, body, .. } = content;
+        let redelivered = message.redelivered;
+        let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
+        let whole = outbox::Content { properties: &properties, body: &body };
+        self.session.outbox.put_content(self.number, deliver, &whole);
+        if no_ack {
+            held.settle(Verdict::Accept);
+        } else {
+            self.unacked.hold(delivery_tag, held);
+        }
+    }
+}
+
+/// Logs the delivery if it is traced.
+pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
+    let content = || Content::from_batch(&message.record, message.offset, &queue.name);
+    let traced = rooms.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
+    let result = if message.redelivered { "delivered again" } else { "delivered" };
+    let age_ms = age_ms(&message.record, rooms.clock().wall_ms());
+    traced.log_after(Operation { op: "deliver", offset: Some(message.offset), result }, age_ms);
+    Some(Box::new(traced))
+}
+
+/// The message, and the properties that this delivery has.
+pub(super) fn readable(message: &Delivered, queue: &Queue) -> Option<(Content, RawProperties)> {
+    let content = Content::from_batch(&message.record, message.offset, &queue.name);
+    if content.is_none() {
+        tracing::warn!(queue = queue.name, offset = message.offset, "a record that cannot be read is dead");
+    }
+    let content = content?;
+    let properties = match message.failures {
+        _ if queue.is_stream() => with_header(&content.properties.read(), streams::OFFSET, message.offset),
+        0 => content.properties.clone(),
+        failures => with_header(&content.properties.read(), "x-delivery-count", failures.into()),
+    };
+    Some((content, properties))
+}
+
+/// Sets a header, in place of the publisher's of that name.
+fn with_header(properties: &Properties, header: &str, number: i64) -> RawProperties {
+    let headers = properties.headers.clone().unwrap_or_default();
+    let kept = headers.iter().filter(|(name, _)| **name != *header.as_bytes());
+    let kept = kept.fold(TableBuilder::default(), |table, (name, value)| table.put(&*name, &value));
+    let headers = kept.put(header, &Value::I64(number)).build().unwrap_or(headers);
+    Properties { headers: Some(headers), ..properties.clone() }.to_raw()
+}

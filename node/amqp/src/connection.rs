@@ -1,0 +1,371 @@
+//! One client connection: its frames go to its channels, what they put into the outbox goes to the client.
+//! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client
+//! hears that the connection is; what a client sent before it closed is carried out before close-ok; a connection that
+//! fails says why with connection.close, and waits a moment for the answer.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::FusedFuture;
+use model::controller::security::Resource;
+use node_core::access::{Caller, Read};
+use node_core::cluster::{Connected, Registered};
+use node_core::seams::{Stop, Stream};
+use tokio::io::{AsyncRead, ReadHalf};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, timeout};
+use wire::amqp::method::{Method, channel, connection};
+use wire::amqp::{Frame, Kind, ReplyCode};
+
+use super::alarm::Alarm;
+use super::assembly::{Assembly, Command, Memory};
+use super::channel::Channel;
+use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
+use super::failure::{self, Failure, failure};
+use super::handshake::{Agreed, Handshake};
+use super::input::{self, Input};
+use super::outbox::Outbox;
+use super::session::Session;
+use super::{LISTENER, Shared};
+
+/// From the first byte to the login, and on to open.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How often bodies are checked against their deadline.
+const DEADLINE_CHECK: Duration = Duration::from_secs(10);
+/// Commands of a channel that wait for those before them; the budget bounds their bytes.
+const COMMANDS: usize = 64;
+
+/// Serves one connection until either side ends it. Without `has_place` it is refused after login.
+pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+    let peer = stream.peer_addr();
+    let local = stream.local_addr();
+    stream.keep_alive();
+    let (stream, caller) = match Box::pin(open(stream, &shared)).await {
+        Ok(opened) => opened,
+        Err(why) => return note_failure(&shared, peer, &why),
+    };
+
+    let (reader, mut writer) = tokio::io::split(stream);
+    let mut input = Input::new(reader, HANDSHAKE);
+    let outbox = Arc::new(Outbox::default());
+    let (end, has_heard) = {
+        let mut write = Box::pin(outbox.write_all(&mut writer));
+        let live = Box::pin(live(&mut input, &outbox, &shared, &caller, local, &stop, has_place));
+        tokio::select! {
+            biased;
+            end = live => {
+                outbox.close();
+                let is_dead = matches!(end, End::Lost(_));
+                (end, !is_dead && matches!(timeout(CLOSE_TIMEOUT, write).await, Ok(Ok(()))))
+            }
+            written = &mut write => {
+                (End::Lost(written.err().map_or_else(String::new, |error| error.to_string())), false)
+            }
+        }
+    };
+    if has_heard {
+        drain_input(&end, input, &stop).await;
+    } else {
+        input.into_reader().unsplit(writer).reset();
+    }
+    if let End::Failed(failure) = &end
+        && failure.code == ReplyCode::ResourceError
+    {
+        tracing::warn!(%peer, %failure, "an amqp connection is closed for a limit of this node");
+    }
+    let why = match end {
+        End::Closed => return,
+        End::Failed(failure) => failure.to_string(),
+        End::Dropped(why) | End::Lost(why) => why,
+    };
+    note_failure(&shared, peer, &why);
+}
+
+/// Runs the TLS handshake, if there is one. A client without the TLS that is required never gets to send its password.
+async fn open(stream: Stream, shared: &Shared) -> Result<(Stream, Caller), String> {
+    let access = &shared.rooms.access;
+    let opened = timeout(HANDSHAKE, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
+    let (stream, caller) = opened.map_err(|error| error.to_string())?;
+    access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal).to_string())?;
+    Ok((stream, caller))
+}
+
+fn note_failure(shared: &Shared, peer: SocketAddr, why: &str) {
+    shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
+    tracing::debug!(%peer, why, "amqp connection closed");
+}
+
+async fn live(
+    input: &mut Input<ReadHalf<Stream>>,
+    outbox: &Arc<Outbox>,
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    local: SocketAddr,
+    stop: &Stop,
+    has_place: bool,
+) -> End {
+    let handshake = Handshake { input, outbox, shared, caller, has_place };
+    let agreed = match timeout(HANDSHAKE, handshake.run()).await {
+        Ok(Ok(agreed)) => agreed,
+        Ok(Err(end)) => {
+            close_handshake(&end, input, outbox).await;
+            return end;
+        }
+        Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
+    };
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client } = agreed;
+    let access = &shared.rooms.access;
+    let _visit = access.visit(&caller);
+    let user = caller.principal.name().to_owned();
+    let connected = Connected { peer: caller.address, local, user, vhost: vhost.clone(), client };
+    let connection = Connection {
+        session: Arc::new(Session::new(shared.clone(), outbox.clone(), caller, vhost, cancels_notified, full_notified)),
+        registered: shared.rooms.cluster.register_connection(connected),
+        input,
+        channels: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        channel_max,
+        memory: Memory::new(shared.budget.connection(), shared.disks_low.clone()),
+    };
+
+    let alarm = Alarm::new(outbox, &shared.disks_low, blocks_notified);
+    let end = tokio::select! {
+        end = connection.run(&alarm, stop) => end,
+        never = alarm.follow() => match never {},
+    };
+    close_handshake(&end, input, outbox).await;
+    end
+}
+
+/// An open channel, as the connection sees it.
+struct Slot {
+    commands: mpsc::Sender<Command>,
+    assembly: Assembly,
+}
+
+struct Connection<'a> {
+    session: Arc<Session>,
+    registered: Registered,
+    input: &'a mut Input<ReadHalf<Stream>>,
+    channels: BTreeMap<u16, Slot>,
+    /// One task per channel. An error closes the connection.
+    tasks: JoinSet<failure::Result<()>>,
+    channel_max: u16,
+    memory: Memory,
+}
+
+impl Connection<'_> {
+    /// Serves until the connection ends, and lets its channels finish.
+    async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
+        let closed = self.registered.closed();
+        let session = self.session.clone();
+        let access = &session.rooms().access;
+        let may_stay = || {
+            access.admits(&session.caller).map_err(|refusal| refusal.to_string())?;
+            session
+                .authorize(Read, Resource::vhost(&session.vhost))
+                .map(drop)
+                .map_err(|forbidden| forbidden.to_string())
+        };
+        let mut forced = std::pin::pin!(async {
+            tokio::select! {
+                () = stop.stopped() => End::from(failure!(ConnectionForced, "the server is shutting down")),
+                why = closed => End::from(failure!(ConnectionForced, "{why}")),
+                why = access.revoked(may_stay) => End::from(failure!(ConnectionForced, "{why}")),
+            }
+        });
+        let mut end = tokio::select! {
+            end = self.read(alarm) => end,
+            end = &mut forced => end,
+        };
+
+        self.channels.clear();
+        let mut finished = Box::pin(async { while self.tasks.join_next().await.is_some() {} }.fuse());
+        // close-ok says that all publishes have arrived, so it waits for them as long as the client does.
+        if matches!(end, End::Closed) {
+            tokio::select! {
+                biased;
+                () = &mut finished => {}
+                _gone = self.input.end() => {}
+                forced = forced => end = forced,
+            }
+        }
+        if !finished.is_terminated() {
+            let _as_far_as_it_goes = timeout(CLOSE_TIMEOUT, &mut finished).await;
+        }
+
+        drop(finished);
+        self.tasks.shutdown().await;
+        self.session.end().await;
+        end
+    }
+
+    async fn read(&mut self, alarm: &Alarm<'_>) -> End {
+        // A check that is missed while a frame waits for room is not made up for, so that time does not count.
+        let mut deadline_checks = tokio::time::interval(DEADLINE_CHECK);
+        deadline_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let outcome = tokio::select! {
+                Some(ended) = self.tasks.join_next() => channel_end(ended),
+                _ = deadline_checks.tick() => self.check_deadlines(),
+                frame = next_frame(self.input, &self.session.outbox) => match frame {
+                    Ok(frame) => {
+                        alarm.see(&frame, &self.registered);
+                        self.take(frame).await
+                    }
+                    Err(error) => Err(error.into()),
+                },
+            };
+            if let Err(end) = outcome {
+                return end;
+            }
+        }
+    }
+
+    fn check_deadlines(&mut self) -> Result<(), End> {
+        for (number, slot) in &mut self.channels {
+            if slot.assembly.is_late_after(DEADLINE_CHECK) {
+                return Err(failure!(ResourceError, "the body of a message on channel {number} does not come").into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn take(&mut self, frame: Frame) -> Result<(), End> {
+        if frame.kind == Kind::Heartbeat {
+            return Ok(());
+        }
+        if frame.channel == 0 {
+            return self.own(frame);
+        }
+        let number = frame.channel;
+        let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
+        let Some(command) = slot.assembly.take(frame, &mut self.memory).await? else { return Ok(()) };
+        self.memory.transacts |= matches!(command.method, Method::Tx(_));
+        let is_last = match &command.method {
+            Method::Channel(channel::Method::Open(_)) => {
+                return Err(failure!(ChannelError, "second 'channel.open' seen").of(command.method.id()).into());
+            }
+            Method::Channel(channel::Method::Close(_) | channel::Method::CloseOk(_)) => true,
+            Method::Connection(_) => {
+                return Err(failure!(CommandInvalid, "{} on a channel", command.method.name()).into());
+            }
+            _ => false,
+        };
+        // An ended channel reports its failure through its task.
+        let _told = slot.commands.send(command).await;
+        if is_last {
+            self.channels.remove(&number);
+        }
+        Ok(())
+    }
+
+    /// A frame on a channel that is not open.
+    fn open(&mut self, frame: Frame) -> Result<(), End> {
+        let number = frame.channel;
+        let id = Method::id_of(&frame.payload).unwrap_or_default();
+        let method = (frame.kind == Kind::Method).then(|| Method::decode(frame.payload)).transpose();
+        match method.map_err(|error| Failure::wire(&error).of(id))? {
+            Some(Method::Channel(channel::Method::Open(_))) => {}
+            // Both sides closed the channel at once, and the answer to our close comes behind the client's own.
+            Some(Method::Channel(channel::Method::CloseOk(_))) => return Ok(()),
+            _ => return Err(failure!(ChannelError, "expected 'channel.open' on channel {number}").of(id).into()),
+        }
+        if number > self.channel_max {
+            return Err(failure!(NotAllowed, "channel {number} is above channel_max {}", self.channel_max)
+                .of(id)
+                .into());
+        }
+        let (commands, inbox) = mpsc::channel(COMMANDS);
+        if let Entry::Vacant(entry) = self.channels.entry(number) {
+            entry.insert(Slot { commands, assembly: Assembly::default() });
+            let listed = self.registered.list_channel(number);
+            self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed).run());
+        }
+        Ok(())
+    }
+
+    /// Handles a frame on channel 0.
+    fn own(&mut self, frame: Frame) -> Result<(), End> {
+        if frame.kind != Kind::Method {
+            return Err(failure!(UnexpectedFrame, "{:?} on channel 0", frame.kind).into());
+        }
+        let id = Method::id_of(&frame.payload).unwrap_or_default();
+        match Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))? {
+            Method::Connection(connection::Method::Close(_)) => Err(End::Closed),
+            Method::Connection(connection::Method::CloseOk(_)) => Ok(()),
+            // A password does not expire: there is nothing to renew.
+            Method::Connection(connection::Method::UpdateSecret(_)) => {
+                self.session.outbox.put_method(0, connection::UpdateSecretOk {});
+                Ok(())
+            }
+            other => Err(failure!(CommandInvalid, "{} on channel 0", other.name()).of(id).into()),
+        }
+    }
+}
+
+/// Reads the next frame once the outbox has room. Until then any bytes that the client sends or reads prove it alive.
+/// Cancel safe.
+async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, outbox: &Outbox) -> Result<Frame, input::Error> {
+    loop {
+        tokio::select! {
+            biased;
+            () = outbox.room_for_answers() => return input.frame().await,
+            () = outbox.taken() => input.lives(),
+            error = input.end() => return Err(error),
+        }
+    }
+}
+
+fn channel_end(ended: Result<failure::Result<()>, tokio::task::JoinError>) -> Result<(), End> {
+    match ended {
+        Ok(ended) => ended.map_err(End::Failed),
+        Err(error) if error.is_panic() => {
+            tracing::error!(%error, "an amqp channel panicked");
+            Err(failure!(InternalError, "the channel failed").into())
+        }
+        Err(_aborted) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use tokio::io::AsyncWriteExt;
+    use tokio::time::{Instant, sleep};
+    use wire::amqp::frame;
+
+    use super::*;
+
+    const SILENCE_MAX: Duration = Duration::from_secs(25);
+
+    /// No frames are handled while the outbox is full, but heartbeats still count.
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
+        let (mut client, reader) = tokio::io::duplex(64);
+        let mut input = Input::new(reader, SILENCE_MAX);
+        let outbox = Outbox::default();
+        let begun = Instant::now();
+        outbox.put_raw(&vec![0; 16 << 20]);
+        let beats = async {
+            let mut beat = BytesMut::new();
+            frame::put_heartbeat(&mut beat);
+            for _ in 0..360 {
+                client.write_all(&beat).await.expect("the heartbeat is read");
+                sleep(Duration::from_secs(10)).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        let ended = tokio::select! {
+            ended = next_frame(&mut input, &outbox) => ended,
+            () = beats => unreachable!(),
+        };
+        assert!(matches!(ended, Err(input::Error::Silent(_))), "{ended:?}");
+        assert_eq!(begun.elapsed(), Duration::from_secs(359 * 10) + SILENCE_MAX);
+    }
+}

@@ -1,0 +1,125 @@
+//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one
+//! task each. Never names another protocol, never reaches below its rooms.
+#![forbid(unsafe_code)]
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use model::controller::topology::Queue;
+use node_core::DoorContext;
+use node_core::access::Access;
+use node_core::base::Base;
+use node_core::cluster::Cluster;
+use node_core::listening::{Budget, Listening};
+use node_core::metrics::{ListenerLabel, Metrics};
+use node_core::queues::Queues;
+use node_core::seams::{Listener, Stop};
+use node_core::tasks::Task;
+use tokio::sync::{Semaphore, mpsc, watch};
+
+mod alarm;
+mod assembly;
+mod channel;
+mod connection;
+mod end;
+mod failure;
+mod handshake;
+mod input;
+mod login;
+mod outbox;
+mod session;
+
+/// The metric label of this listener.
+const LISTENER: ListenerLabel = ListenerLabel { listener: "amqp" };
+/// The interval between checks of the nodes' disks.
+const DISK_CHECK: Duration = Duration::from_secs(1);
+/// The delay between attempts to delete a leftover exclusive queue.
+const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);
+
+/// Publishes that outlive their channels keep at most 1/`ORPHANS_PART` of the request budget.
+const ORPHANS_PART: usize = 8;
+
+/// The rooms that AMQP clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub access: Access,
+    pub queues: Queues,
+    pub cluster: Cluster,
+}
+
+impl Deref for Rooms {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.cluster
+    }
+}
+
+/// This protocol's entry of [`node_core::Doors`].
+pub fn door(context: DoorContext) -> Task {
+    let DoorContext { rooms, budget, listener, stop, .. } = context;
+    let rooms = Rooms { access: rooms.access, queues: rooms.queues, cluster: rooms.cluster };
+    Box::pin(serve(rooms, budget, listener, stop))
+}
+
+/// Serves AMQP clients on `listener` until `stop`; returns once every connection is closed.
+pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let (low, disks_low) = watch::channel(false);
+    let metrics = rooms.metrics().clone();
+    let (left_over, queues) = mpsc::unbounded_channel();
+    let connections = AtomicU64::new(0);
+    let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
+    let shared = Arc::new(shared);
+    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
+    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    tokio::select! {
+        () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
+        () = watch_disks(&shared.rooms, low) => {}
+        () = clean_up(&shared.rooms, queues) => {}
+        () = shared.rooms.cluster.end_lost_connections() => {}
+    }
+}
+
+/// Publishes whether any node has a disk alarm. Never returns.
+async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
+    loop {
+        let is_low = !rooms.disk_alarms().is_empty();
+        low.send_if_modified(|low| std::mem::replace(low, is_low) != is_low);
+        tokio::time::sleep(DISK_CHECK).await;
+    }
+}
+
+/// Deletes exclusive queues whose connections ended while the controller was unreachable. Queues that remain when the
+/// node stops are deleted at its next start.
+async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
+    while let Some(queue) = queues.recv().await {
+        while let Err(error) = rooms.queues.delete_owned(&queue).await {
+            tracing::debug!(queue = queue.name, %error, "an exclusive queue outlives its connection");
+            tokio::time::sleep(CLEAN_UP_AGAIN).await;
+        }
+    }
+}
+
+/// What all connections of a node share.
+struct Shared {
+    rooms: Rooms,
+    metrics: Arc<Metrics>,
+    budget: Budget,
+    disks_low: watch::Receiver<bool>,
+    /// The number of the next connection.
+    connections: AtomicU64,
+    /// Exclusive queues that could not be deleted with their connections.
+    left_over: mpsc::UnboundedSender<Arc<Queue>>,
+    /// The bytes left for publishes that outlive their channels.
+    orphans: Arc<Semaphore>,
+}
+
+impl Shared {
+    fn next_connection(&self) -> u64 {
+        self.connections.fetch_add(1, Ordering::Relaxed)
+    }
+}

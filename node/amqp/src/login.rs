@@ -1,0 +1,74 @@
+//! The login of a connection: PLAIN (RFC 4616), AMQPLAIN (RabbitMQ's table) and EXTERNAL (the client's certificate).
+
+use bytes::Bytes;
+use node_core::access::{Access, Caller, Known, Principal, Refusal};
+use wire::amqp::method::connection::StartOk;
+use wire::amqp::{Table, Value};
+use wire::sasl::Plain;
+
+/// What the client may choose from. EXTERNAL is offered without a certificate too, so that its refusal can say why.
+pub fn mechanisms(access: &Access, caller: &Caller) -> &'static str {
+    let takes_certificates = caller.is_encrypted() && access.settings().client_ca.is_some();
+    if takes_certificates { "PLAIN AMQPLAIN EXTERNAL" } else { "PLAIN AMQPLAIN" }
+}
+
+/// # Errors
+/// `WrongLogin`, also for an unknown mechanism or a malformed response; or `Unsure`.
+pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Result<Principal, Refusal> {
+    if caller.principal == Principal::Owner {
+        return Ok(Principal::Owner);
+    }
+    if &*start_ok.mechanism == b"EXTERNAL" {
+        return access.log_in_by_certificate(caller).await;
+    }
+    match read(&start_ok.mechanism, &start_ok.response) {
+        Some((name, password)) => access.log_in(caller, &name, &password, Known::AlsoConfigured).await,
+        None => Err(access.refuse_login(caller).await),
+    }
+}
+
+/// A name and a password, unchecked. As in RabbitMQ, the identity that PLAIN begins with is ignored.
+fn read(mechanism: &[u8], response: &Bytes) -> Option<(Bytes, Bytes)> {
+    match mechanism {
+        b"PLAIN" => {
+            let Plain { name, password, .. } = Plain::read(response).ok()?;
+            Some((response.slice_ref(name), response.slice_ref(password)))
+        }
+        b"AMQPLAIN" => {
+            let table = Table::from_bytes(response.clone()).ok()?;
+            let text = |name| match table.get(name) {
+                Some(Value::Str(text)) => Some(text),
+                _ => None,
+            };
+            text("LOGIN").zip(text("PASSWORD"))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::amqp::TableBuilder;
+
+    use super::*;
+
+    #[test]
+    fn both_mechanisms_give_name_and_password() {
+        let ann = Some((Bytes::from("ann"), Bytes::from("secret")));
+        assert_eq!(read(b"PLAIN", &Bytes::from_static(b"\0ann\0secret")), ann);
+        let table = TableBuilder::default().put("LOGIN", &Value::text("ann")).put("PASSWORD", &Value::text("secret"));
+        assert_eq!(read(b"AMQPLAIN", table.build().expect("a small table").as_bytes()), ann);
+    }
+
+    #[test]
+    fn a_malformed_login_or_an_unknown_mechanism_gives_no_credentials() {
+        for (mechanism, response) in [
+            (&b"PLAIN"[..], &b"ann\0secret"[..]),
+            (b"AMQPLAIN", b"\x05LOGIN"),
+            (b"AMQPLAIN", b""),
+            (b"CRAM-MD5", b"\0ann\0secret"),
+        ] {
+            assert!(read(mechanism, &Bytes::from_static(response)).is_none(), "{}", response.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! What the channels of one connection share: user, outbox and exclusive queues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::TopicId;
+use model::controller::security::Resource;
+use model::controller::topology::{Owner, Queue};
+use node_core::access::{Action, Caller, Forbidden, Guarded, Permit};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::outbox::Outbox;
+use super::{Rooms, Shared};
+
+/// How long closing waits for each exclusive queue's deletion, which then continues in the background.
+const QUEUES_GONE: Duration = Duration::from_secs(5);
+
+pub struct Session {
+    pub shared: Arc<Shared>,
+    pub outbox: Arc<Outbox>,
+    pub caller: Arc<Caller>,
+    pub vhost: Arc<str>,
+    /// The client has the capability `consumer_cancel_notify`.
+    pub cancels_notified: bool,
+    /// The client wants the bit `requeue` set in the nack of a message whose only queue is full.
+    pub full_notified: bool,
+    /// The owner that marks this connection's exclusive queues.
+    pub owner: Owner,
+    exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
+}
+
+impl Session {
+    pub fn new(
+        shared: Arc<Shared>,
+        outbox: Arc<Outbox>,
+        caller: Caller,
+        vhost: String,
+        cancels_notified: bool,
+        full_notified: bool,
+    ) -> Self {
+        let owner = shared.rooms.queues.owner(shared.next_connection());
+        Self {
+            shared,
+            outbox,
+            caller: Arc::new(caller),
+            vhost: vhost.into(),
+            cancels_notified,
+            full_notified,
+            owner,
+            exclusive: Mutex::default(),
+        }
+    }
+
+    pub fn rooms(&self) -> &Rooms {
+        &self.shared.rooms
+    }
+
+    pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, Forbidden> {
+        self.rooms().access.authorize(&self.caller, action, guarded)
+    }
+
+    /// Records in the audit log that the client has deleted something.
+    pub fn note_deletion(&self, deleted: Resource<'_>) {
+        self.rooms().access.note_change(&self.caller, format_args!("delete {deleted}"));
+    }
+
+    /// This queue ends with the connection.
+    pub fn own(&self, queue: &Arc<Queue>) {
+        self.exclusive.lock().insert(queue.topic, queue.clone());
+    }
+
+    /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in
+    /// RabbitMQ.
+    pub async fn disks_have_room(&self) {
+        let mut low = self.shared.disks_low.clone();
+        let _stopping = low.wait_for(|low| !low).await;
+    }
+
+    /// Deletes the exclusive queues, as far as that is possible now.
+    pub async fn end(&self) {
+        let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
+        for queue in queues {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_owned(&queue)).await {
+                self.exclusive.lock().remove(&queue.topic);
+            }
+        }
+    }
+}
+
+/// Hands the remaining exclusive queues to the listener's clean-up: after a failed write [`Session::end`] does not run.
+impl Drop for Session {
+    fn drop(&mut self) {
+        for queue in std::mem::take(&mut *self.exclusive.lock()).into_values() {
+            self.shared.left_over.send(queue).ok();
+        }
+    }
+}

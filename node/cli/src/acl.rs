@@ -1,0 +1,315 @@
+//! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they refuse.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::process::ExitCode;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
+use model::controller::security::{ANY, Acl, Authorization, CLUSTER_NAME, Kind, Operation, USER_TYPE};
+use node_admin::{AclEntry, GrantEntry, SecurityReport};
+use node_core::cluster::{Decision, MissingRight};
+use serde::Serialize;
+use serde_json::json;
+
+use super::output::{Format, note, print, table, warn};
+use super::security::say;
+use super::{Admin, Output, delete, get, post, segment};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the ACLs, for topics and groups, and the grants, for queues and exchanges
+    #[command(after_help = "Examples:\n  flotilla acl ls\n  flotilla acl ls billing")]
+    Ls {
+        /// Only the rules that count for this user
+        name: Option<String>,
+    },
+    /// Allow a user operations on topics, groups or the cluster
+    #[command(after_help = "Examples:
+  flotilla acl allow shop write --topic orders
+  flotilla acl allow billing read --topic orders --group billing
+  flotilla acl allow team create,read,write --topic team. --prefix")]
+    Allow(Rule),
+    /// Refuse a user operations, whatever else allows them; on a queue's topic this refuses the queue too
+    #[command(after_help = "Examples:\n  flotilla acl deny '*' read --topic salaries")]
+    Deny(Rule),
+    /// Remove ACLs, and end what only they allowed
+    #[command(after_help = "Examples:
+  flotilla acl rm shop write --topic orders
+  flotilla acl rm '*' read --topic salaries --deny")]
+    Rm {
+        #[command(flatten)]
+        rule: Rule,
+        /// The ACLs are ones that deny
+        #[arg(long)]
+        deny: bool,
+    },
+    /// Say whether a closed cluster allows something, and which rule decides; exits with 1 if it is refused
+    #[command(after_help = "Examples:
+  flotilla acl check billing read --topic orders
+  flotilla acl check billing read --queue invoices --vhost shop")]
+    Check(Question),
+    /// List what clients have asked for and a closed cluster refuses, with the commands that allow it
+    #[command(after_help = "Examples:\n  flotilla acl missing")]
+    Missing,
+    /// Show or set what becomes of requests that no rule allows: served, served and listed, or refused
+    #[command(
+        after_help = "Examples:\n  flotilla acl mode watch\n  flotilla acl mode closed\n  flotilla acl mode open"
+    )]
+    Mode {
+        /// The new mode; closed also requires logins
+        #[arg(value_parser = ["open", "watch", "closed"])]
+        mode: Option<String>,
+        /// Close although clients would be refused
+        #[arg(long, requires = "mode")]
+        force: bool,
+    },
+}
+
+/// An ACL for each operation and each resource.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("resources").args(["topic", "group", "cluster"]).required(true).multiple(true))]
+struct Rule {
+    /// User name, or * for every user
+    name: String,
+    /// Operations, comma-separated
+    #[arg(required = true, num_args = 1, value_delimiter = ',', value_parser = operations(|one| one.kafka().is_some()))]
+    operations: Vec<Operation>,
+    /// A topic, or * for every topic
+    #[arg(long)]
+    topic: Vec<String>,
+    /// A consumer group, or * for every group
+    #[arg(long)]
+    group: Vec<String>,
+    /// The cluster; whoever may alter it may also change users and rules
+    #[arg(long)]
+    cluster: bool,
+    /// Every topic or group whose name begins like this
+    #[arg(long, conflicts_with = "cluster")]
+    prefix: bool,
+    /// Only for clients at this IP address
+    #[arg(long)]
+    host: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("resource").args(["topic", "group", "cluster", "queue", "exchange"]).required(true))]
+struct Question {
+    /// User name
+    name: String,
+    /// The operation; queues and exchanges have configure, write and read
+    #[arg(value_parser = operations(|one| one != Operation::All))]
+    operation: Operation,
+    /// A topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// A consumer group
+    #[arg(long)]
+    group: Option<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+    /// A queue
+    #[arg(long)]
+    queue: Option<String>,
+    /// An exchange; the default one is amq.default
+    #[arg(long)]
+    exchange: Option<String>,
+    /// A routing key of that exchange
+    #[arg(long, requires = "exchange")]
+    key: Option<String>,
+    /// The virtual host of the queue or the exchange
+    #[arg(long, default_value = "/")]
+    vhost: String,
+    /// The client's IP address; without it, only the ACLs for every host count
+    #[arg(long)]
+    host: Option<IpAddr>,
+}
+
+fn operations(is_offered: fn(Operation) -> bool) -> impl TypedValueParser<Value = Operation> {
+    let words = Operation::ALL.iter().filter(|operation| is_offered(**operation)).map(|operation| operation.word());
+    PossibleValuesParser::new(words).try_map(|word| Operation::named(&word).ok_or("no such operation"))
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &*options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Ls { name } => ls(address, format, name.as_deref()).await?,
+        Verb::Allow(rule) => add(address, format, &rule.acls(false)).await?,
+        Verb::Deny(rule) => add(address, format, &rule.acls(true)).await?,
+        Verb::Rm { rule, deny } => {
+            let acls = rule.acls(deny);
+            say(format, &delete(address, "/v1/acls", &json!(acls)).await?.json()?, &lines("removed", &acls))?;
+        }
+        Verb::Check(question) => return check(address, format, &question).await,
+        Verb::Missing => missing(address, format).await?,
+        Verb::Mode { mode: None, .. } => {
+            let mode = mode(address).await?.word();
+            print(format, &json!({ "mode": mode }), |_| format!("{mode}\n"))?;
+        }
+        Verb::Mode { mode: Some(mode), force } => {
+            let before = self::mode(address).await?;
+            let changed = post(address, "/v1/acls/mode", &json!({ "mode": mode, "force": force })).await?.json()?;
+            let words = match mode.as_str() {
+                "closed" => "the cluster refuses what no rule allows; `flotilla acl mode watch` undoes that",
+                "watch" => "the cluster serves what no rule allows; `flotilla acl missing` lists it",
+                _ => "no rule is in force",
+            };
+            say(format, &changed, words)?;
+            if before == Authorization::Open && mode == "closed" {
+                note("nothing was watched before: `flotilla acl missing` lists what is refused from now on");
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Rule {
+    fn acls(&self, deny: bool) -> Vec<AclEntry> {
+        let topics = self.topic.iter().map(|name| (Kind::Topic, name.as_str()));
+        let groups = self.group.iter().map(|name| (Kind::Group, name.as_str()));
+        let mut acls = Vec::new();
+        for (kind, name) in topics.chain(groups).chain(self.cluster.then_some((Kind::Cluster, CLUSTER_NAME))) {
+            acls.extend(self.operations.iter().map(|operation| AclEntry {
+                // A name has no colon, so Kafka's way to write it is taken too.
+                principal: format!("{USER_TYPE}{}", self.name.trim_start_matches(USER_TYPE)),
+                operation: *operation,
+                kind,
+                name: name.to_owned(),
+                prefix: self.prefix,
+                host: self.host.as_deref().unwrap_or(ANY).to_owned(),
+                deny,
+            }));
+        }
+        acls
+    }
+}
+
+fn lines(done: &str, acls: &[AclEntry]) -> String {
+    let line = |acl: &AclEntry| format!("{done}: {}", Acl::from(acl.clone()));
+    acls.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+async fn mode(address: &str) -> anyhow::Result<Authorization> {
+    Ok(get(address, "/v1/security").await?.json::<SecurityReport>()?.authorization)
+}
+
+pub async fn is_closed(address: &str) -> anyhow::Result<bool> {
+    Ok(mode(address).await? == Authorization::Closed)
+}
+
+async fn add(address: &str, format: Format, acls: &[AclEntry]) -> anyhow::Result<()> {
+    let is_closed = is_closed(address).await?;
+    say(format, &post(address, "/v1/acls", &json!(acls)).await?.json()?, &lines("added", acls))?;
+    if !is_closed && acls.iter().any(|acl| acl.deny) {
+        warn("nothing is refused until `flotilla acl mode closed`");
+    }
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct Rules {
+    acls: Vec<AclEntry>,
+    grants: Vec<GrantEntry>,
+}
+
+async fn ls(address: &str, format: Format, user: Option<&str>) -> anyhow::Result<()> {
+    let mut rules =
+        Rules { acls: get(address, "/v1/acls").await?.json()?, grants: get(address, "/v1/grants").await?.json()? };
+    if let Some(user) = user {
+        rules.acls.retain(|acl| acl.principal.strip_prefix(USER_TYPE).is_some_and(|name| name == user || name == ANY));
+        rules.grants.retain(|grant| grant.user == user);
+    }
+
+    let acl = |acl: &AclEntry| {
+        let permission = if acl.deny { "deny" } else { "allow" };
+        let pattern = if acl.prefix { "prefix" } else { "literal" };
+        [&acl.principal, permission, acl.operation.word(), acl.kind.word(), &acl.name, pattern, &acl.host]
+            .map(str::to_owned)
+    };
+    let grant = |GrantEntry { user, vhost, exchange, configure, write, read }: &GrantEntry| {
+        let shown =
+            |text: &Option<String>| text.clone().filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
+        [user.clone(), shown(vhost), shown(exchange), shown(configure), shown(write), shown(read)]
+    };
+    print(format, &rules, |Rules { acls, grants }| {
+        let acls = table(
+            ["PRINCIPAL", "PERMISSION", "OPERATION", "KIND", "NAME", "PATTERN", "HOST"],
+            &Vec::from_iter(acls.iter().map(acl)),
+        );
+        let grants = table(
+            ["USER", "VHOST", "KEYS OF", "CONFIGURE", "WRITE", "READ"],
+            &Vec::from_iter(grants.iter().map(grant)),
+        );
+        format!("{acls}\n{grants}")
+    })
+}
+
+async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Result<ExitCode> {
+    let named = [
+        (Kind::Topic, &asked.topic),
+        (Kind::Group, &asked.group),
+        (Kind::Queue, &asked.queue),
+        (Kind::Exchange, &asked.exchange),
+    ];
+    let (kind, name) =
+        named.iter().find_map(|(kind, name)| Some((*kind, name.as_deref()?))).unwrap_or((Kind::Cluster, ""));
+
+    let host = asked.host.map(|host| host.to_string());
+    let mut query = vec![("user", &*asked.name), ("operation", asked.operation.word()), ("kind", kind.word())];
+    query.extend([("name", name), ("vhost", &asked.vhost)]);
+    query.extend(asked.key.as_deref().map(|key| ("key", key)));
+    query.extend(host.as_deref().map(|host| ("host", host)));
+    let query: Vec<String> = query.iter().map(|(name, value)| format!("{name}={}", segment(value))).collect();
+
+    let decision: Decision = get(address, &format!("/v1/acls/check?{}", query.join("&"))).await?.json()?;
+    print(format, &decision, |Decision { allowed, why, command }| {
+        let command = command.as_ref().map(|command| format!("{command}\n")).unwrap_or_default();
+        format!("{}: {why}\n{command}", if *allowed { "allowed" } else { "refused" })
+    })?;
+    if !is_closed(address).await? {
+        note("the cluster is not closed, so it refuses nothing yet");
+    }
+    Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
+    let response = get(address, "/v1/acls/missing").await?;
+    let missing: Vec<MissingRight> = response.json()?;
+    print(format, &missing, |missing| script(missing))?;
+
+    response.lacks.iter().for_each(warn);
+    match mode(address).await? {
+        Authorization::Open => note("an open cluster does not note what users ask for: run `flotilla acl mode watch`"),
+        _ if missing.is_empty() && response.lacks.is_none() => note("the rules allow all that clients have asked for"),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Each command stands below comments that say what it is for. Some shells run a pasted comment, so the names in it
+/// keep only harmless signs.
+fn script(missing: &[MissingRight]) -> String {
+    let mut by_command = BTreeMap::<_, String>::new();
+    for MissingRight { user, address, action, why, command, .. } in missing {
+        let action = action.replace(|letter: char| !letter.is_alphanumeric() && !" '._-/@:*#".contains(letter), "?");
+        *by_command.entry((user, command)).or_default() +=
+            &format!("# {user} from {address} asks to {action}: {why}\n");
+    }
+    let lines = |((_, command), comments): ((_, &Option<String>), String)| match command {
+        Some(command) => format!("{comments}{command}\n"),
+        None => format!("{comments}# No command is offered for this.\n"),
+    };
+    by_command.into_iter().map(lines).collect()
+}

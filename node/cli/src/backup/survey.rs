@@ -1,0 +1,195 @@
+//! Finds what stands in the way of a backup, and why, from pages that cost clients nothing.
+//! The survey only saves a pause that would be in vain: what a backup holds is decided by the cuts (`plan`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use model::{GroupId, NodeId};
+use node_admin::views::Cluster;
+use node_core::cluster::{GroupReport, NodeReport};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use super::session::{RETRY, retried};
+use crate::discover::Nodes;
+use crate::{get, output};
+
+/// How long a backup waits for an election, or for a node that restarts.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// How long a partial backup waits for nodes that are down: they may just not have been heard yet.
+const PATIENCE_FOR_DOWN: Duration = Duration::from_secs(2);
+
+pub type Obstacles = BTreeMap<GroupId, Obstacle>;
+
+/// Why a Raft group cannot be copied whole.
+pub struct Obstacle {
+    pub name: String,
+    pub cause: String,
+    /// Too many of its nodes are down, so no election helps.
+    is_lasting: bool,
+}
+
+pub struct Survey<'a> {
+    admin: &'a str,
+    began: Instant,
+    /// The groups of the first look. Where clients keep creating queues, some new group always lacks a leader.
+    required: Option<BTreeSet<GroupId>>,
+}
+
+/// What is read of `/v1/topics`.
+#[derive(Deserialize)]
+struct Topic {
+    name: String,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Deserialize)]
+struct Partition {
+    group: GroupId,
+    replicas: Vec<NodeId>,
+}
+
+/// What is read of `/v1/queues`.
+#[derive(Deserialize)]
+struct Queue {
+    group: GroupId,
+    exclusive: bool,
+}
+
+/// The nodes and their replicas at one look.
+struct Look<'a> {
+    answering: &'a Nodes,
+    members: Vec<NodeReport>,
+    replicas: BTreeMap<GroupId, BTreeMap<NodeId, GroupReport>>,
+}
+
+impl<'a> Survey<'a> {
+    pub fn new(admin: &'a str) -> Self {
+        Self { admin, began: Instant::now(), required: None }
+    }
+
+    /// The nodes that answer, and the obstacles that waiting does not remove.
+    pub async fn settled(&mut self, is_partial: bool) -> anyhow::Result<(Nodes, Obstacles)> {
+        let mut has_told = false;
+        loop {
+            let admin = self.admin;
+            let nodes = retried(async || Nodes::answering(admin).await).await?;
+            let mut found = self.obstacles(&nodes).await;
+            if found.is_err() {
+                found = self.obstacles(&nodes).await;
+            }
+            // What the pages do not show, the pause will.
+            let obstacles = found.unwrap_or_default();
+
+            let is_hopeless = is_partial && obstacles.values().all(|obstacle| obstacle.is_lasting);
+            let patience = if is_hopeless { PATIENCE_FOR_DOWN } else { PATIENCE };
+            let waited = self.began.elapsed();
+            let Some(first) = obstacles.values().next().filter(|_| waited < patience) else {
+                return Ok((nodes, obstacles));
+            };
+            if !has_told && waited >= RETRY {
+                output::note(format!("waiting for {}: {}", first.name, first.cause));
+                has_told = true;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn obstacles(&mut self, nodes: &Nodes) -> anyhow::Result<Obstacles> {
+        let Some(any) = nodes.addresses.values().next() else { return Ok(Obstacles::new()) };
+        let topics: Vec<Topic> = page(any, "/v1/topics").await?;
+        let look = Look::take(nodes, any).await?;
+
+        let mut obstacles = Obstacles::new();
+        let controller = look.replicas.get(&GroupId::CONTROLLER).and_then(|replicas| replicas.values().next());
+        let voters = controller.map(|replica| replica.voters.clone()).unwrap_or_default();
+        if let Some(obstacle) = look.obstacle(GroupId::CONTROLLER, "controller".to_owned(), &voters) {
+            obstacles.insert(GroupId::CONTROLLER, obstacle);
+        }
+
+        let groups = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.group);
+        let required = self.required.get_or_insert_with(|| groups.collect());
+        for topic in &topics {
+            for (index, Partition { group, replicas }) in topic.partitions.iter().enumerate() {
+                if required.contains(group)
+                    && let Some(obstacle) = look.obstacle(*group, format!("{}-{index}", topic.name), replicas)
+                {
+                    obstacles.insert(*group, obstacle);
+                }
+            }
+        }
+
+        // A restore ends exclusive queues, so a backup does not need them. The page is slow while leaders are missing.
+        if !obstacles.is_empty() {
+            let queues: Vec<Queue> = page(any, "/v1/queues").await.unwrap_or_default();
+            for queue in queues.iter().filter(|queue| queue.exclusive) {
+                obstacles.remove(&queue.group);
+            }
+        }
+        Ok(obstacles)
+    }
+}
+
+impl<'a> Look<'a> {
+    async fn take(answering: &'a Nodes, any: &str) -> anyhow::Result<Self> {
+        let members = page::<Cluster>(any, "/v1/cluster").await?.nodes;
+        let pages = answering.addresses.values().map(|address| page::<Vec<GroupReport>>(address, "/v1/rafts"));
+
+        let mut replicas: BTreeMap<GroupId, BTreeMap<NodeId, GroupReport>> = BTreeMap::new();
+        for (node, reports) in answering.addresses.keys().zip(try_join_all(pages).await?) {
+            for report in reports {
+                replicas.entry(report.group).or_default().insert(*node, report);
+            }
+        }
+        Ok(Self { answering, members, replicas })
+    }
+
+    /// A backup needs a group's leader and a majority of its voters. Without a leader, the `placed` nodes count.
+    fn obstacle(&self, group: GroupId, name: String, placed: &[NodeId]) -> Option<Obstacle> {
+        let replicas = || self.replicas.get(&group).into_iter().flat_map(BTreeMap::values);
+        let leader = replicas().filter(|replica| replica.role == "leader").max_by_key(|replica| replica.term);
+        let voters = leader.map_or(placed, |leader| &leader.voters);
+        let leaves_majority = |away: usize| (voters.len() - away) * 2 > voters.len();
+
+        let away: Vec<String> = voters.iter().filter_map(|node| self.absence(group, *node)).collect();
+        let cause = if away.is_empty() || leaves_majority(away.len()) {
+            if leader.is_some() {
+                return None;
+            }
+            match replicas().find_map(|replica| self.absence(group, replica.leader?)) {
+                Some(absence) => format!("its leader is away: {absence}"),
+                None => "it has no leader; `flotilla cluster health` may say why".to_owned(),
+            }
+        } else if let [_] = voters {
+            format!("its only replica is away: {}", away.join(", "))
+        } else {
+            format!("its {} replicas lack a majority: {}", voters.len(), away.join(", "))
+        };
+
+        let down = voters.iter().filter(|node| self.running(**node).is_none()).count();
+        Some(Obstacle { name, cause, is_lasting: !leaves_majority(down) })
+    }
+
+    /// Why a backup cannot use the replica on `node`, if it cannot.
+    fn absence(&self, group: GroupId, node: NodeId) -> Option<String> {
+        if self.answering.addresses.contains_key(&node) {
+            let role = &self.replicas.get(&group)?.get(&node)?.role;
+            let is_broken = role == "stopped" || role == "quarantined";
+            return is_broken.then(|| format!("the replica on node {node} is {role}"));
+        }
+        Some(match self.running(node) {
+            Some(member) => format!("node {node} runs but does not answer at {} (--admin takes a list)", member.admin),
+            None => format!("node {node} is down"),
+        })
+    }
+
+    fn running(&self, node: NodeId) -> Option<&NodeReport> {
+        self.members.iter().find(|member| member.id == node && member.alive)
+    }
+}
+
+async fn page<T: DeserializeOwned>(address: &str, path: &str) -> anyhow::Result<T> {
+    get(address, path).await?.json()
+}

@@ -1,0 +1,135 @@
+//! One pipelined connection to a broker, with at most `INFLIGHT_MAX` requests in flight. Invariant: responses arrive in
+//! request order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use node_core::seams::Stream;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
+use tokio::task::AbortHandle;
+use wire::kafka::messages::{self, RequestBody, ResponseBody};
+use wire::kafka::{ApiKey, frame};
+
+use super::Error;
+use super::login::{CLIENT_ID, Opened, Versions};
+
+const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
+const INFLIGHT_MAX: usize = 256;
+const FRAME_BYTES_MAX: usize = 256 << 20;
+
+/// The requests in flight; `None` once the connection is gone.
+type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
+
+/// A connection; share it as `Arc`.
+pub struct Connection {
+    address: String,
+    writer: AsyncMutex<WriteHalf<Stream>>,
+    pipeline: Arc<Pipeline>,
+    room: Semaphore,
+    next: AtomicI32,
+    versions: Versions,
+    reader: AbortHandle,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.reader.abort();
+    }
+}
+
+/// The highest version of an API this client sends: record APIs by topic name, not by id.
+fn newest(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::Produce | ApiKey::Fetch => 12,
+        _ => api.api().max,
+    }
+}
+
+/// The newest version of an API that both sides speak.
+pub fn common_version(offered: &Versions, key: ApiKey) -> Result<i16, Error> {
+    let api = key.api();
+    offered
+        .get(&(key as i16))
+        .map(|(low, high)| (*low.max(&api.min), *high.min(&newest(key))))
+        .and_then(|(low, high)| (low <= high).then_some(high))
+        .ok_or(Error::Unsupported(api.name))
+}
+
+impl Connection {
+    pub fn new(opened: Opened) -> Self {
+        let Opened { stream, versions, address } = opened;
+        let (read, write) = tokio::io::split(stream);
+        let pipeline: Arc<Pipeline> = Arc::new(Mutex::new(Some(VecDeque::new())));
+        let reader = tokio::spawn(read_answers(read, pipeline.clone())).abort_handle();
+        let room = Semaphore::new(INFLIGHT_MAX);
+        Self { address, writer: AsyncMutex::new(write), pipeline, room, next: AtomicI32::new(1), versions, reader }
+    }
+
+    /// Whether requests can still be sent.
+    pub fn is_open(&self) -> bool {
+        self.pipeline.lock().is_some()
+    }
+
+    /// What the broker offers.
+    pub fn versions(&self) -> &Versions {
+        &self.versions
+    }
+
+    /// The newest version of a request that both sides speak.
+    pub fn version<R: RequestBody>(&self) -> Result<i16, Error> {
+        common_version(&self.versions, R::API)
+    }
+
+    /// Sends a request in the newest version both sides speak, and waits for its answer.
+    pub async fn call<R: RequestBody>(&self, request: &R) -> Result<R::Response, Error> {
+        self.send(self.version::<R>()?, request).await
+    }
+
+    async fn send<R: RequestBody>(&self, version: i16, request: &R) -> Result<R::Response, Error> {
+        let gone = || Error::Disconnected { address: self.address.clone() };
+        let _room = self.room.acquire().await.map_err(|_| gone())?;
+        let correlation = self.next.fetch_add(1, Ordering::Relaxed);
+        let bytes = messages::encode_request(version, correlation, Some(CLIENT_ID), request)?;
+        let (sender, answer) = oneshot::channel();
+        {
+            let mut writer = self.writer.lock().await;
+            match self.pipeline.lock().as_mut() {
+                Some(pipeline) => pipeline.push_back((correlation, sender)),
+                None => return Err(gone()),
+            }
+            if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
+                return Err(gone());
+            }
+        }
+        let frame = tokio::time::timeout(ANSWER_DEADLINE, answer).await.map_err(|_| Error::Timeout)?;
+        let (_, response) = messages::decode_response::<R::Response>(version, frame.map_err(|_| gone())?)?;
+        debug_assert_eq!(<R::Response as ResponseBody>::API, R::API);
+        Ok(response)
+    }
+}
+
+/// Reads responses until the connection ends, then fails all requests in flight.
+async fn read_answers(mut read: ReadHalf<Stream>, pipeline: Arc<Pipeline>) {
+    let mut buffer = BytesMut::new();
+    let take = || pipeline.lock().as_mut().and_then(VecDeque::pop_front);
+    'connection: loop {
+        while let Ok(Some(frame)) = frame::next_response(&mut buffer, FRAME_BYTES_MAX) {
+            let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
+            match take() {
+                Some((expected, waiter)) if Some(expected) == correlation => drop(waiter.send(frame)),
+                _ => break 'connection,
+            }
+        }
+        buffer.reserve(frame::read_hint(&buffer));
+        match read.read_buf(&mut buffer).await {
+            Ok(count) if count > 0 => {}
+            _ => break,
+        }
+    }
+    pipeline.lock().take();
+}

@@ -1,0 +1,146 @@
+//! Opens a connection to a broker: TLS, the versions that it offers, and the login.
+//! Invariant: a password leaves this process only under TLS; without TLS the login is SCRAM.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use node_core::config::Secret;
+use node_core::seams::{Net, Stream, TcpNet, tls};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wire::kafka::messages::{self, ApiVersionsRequest, MetadataRequest, RequestBody};
+use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use wire::kafka::{ErrorCode, Str};
+use wire::sasl::{Hash, Plain, scram};
+
+use super::Error;
+
+pub(super) const CLIENT_ID: &str = "flotilla";
+const NOT_KAFKA: &str =
+    "no Kafka answer came. The Kafka port is 9092 by default; a cluster that requires TLS needs --ca";
+const NO_TLS: &str = "the port does not answer in TLS: has its node a certificate?";
+const NO_LOGIN: &str = "it serves no client without a login: give --user";
+const RESPONSE_BYTES_MAX: u32 = 1 << 20;
+
+/// Offered versions by API key.
+pub type Versions = BTreeMap<i16, (i16, i16)>;
+
+/// How a client shows who it is, and knows whom it has reached. The default is anonymous and plain.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    pub tls: Option<tls::Client>,
+    /// A name and its password.
+    pub user: Option<(String, Secret)>,
+}
+
+impl Credentials {
+    /// Connects to any port of a node.
+    ///
+    /// # Errors
+    /// `InvalidData` if the certificate is refused, or the connection's error.
+    pub async fn dial(&self, address: &str) -> io::Result<Stream> {
+        let plain = TcpNet.connect(address).await?;
+        let Some(tls) = &self.tls else { return Ok(plain) };
+        tls.connect(plain, address).await.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => io::Error::new(error.kind(), format!("TLS fails: {error}")),
+            _ => io::Error::other(NO_TLS),
+        })
+    }
+}
+
+/// A connection before its first request.
+pub struct Opened {
+    pub stream: Stream,
+    pub versions: Versions,
+    pub(super) address: String,
+}
+
+impl Opened {
+    /// # Errors
+    /// The connection or the login fails.
+    pub async fn new(address: &str, credentials: &Credentials) -> Result<Self, Error> {
+        let failed = |cause| Error::Connect { address: address.to_owned(), cause };
+        let stream = credentials.dial(address).await.map_err(failed)?;
+        let mut opened = Self { stream, versions: Versions::new(), address: address.to_owned() };
+
+        let offered = opened.call(0, &ApiVersionsRequest::default()).await;
+        let offered = offered.map_err(|_| failed(io::Error::other(NOT_KAFKA)))?;
+        Error::check(offered.error_code)?;
+        opened.versions =
+            offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+
+        match &credentials.user {
+            Some((name, password)) if credentials.tls.is_some() => opened.plain(name, password).await?,
+            Some((name, password)) => opened.scram(name, password).await?,
+            None => {}
+        }
+        Ok(opened)
+    }
+
+    /// Finds out whether the broker serves this client. One that wants a login closes in order, without a word.
+    ///
+    /// # Errors
+    /// `PermissionDenied` as the cause if it does not, or the connection's error.
+    pub async fn check_welcome(&mut self) -> Result<(), Error> {
+        match self.call(1, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await {
+            Err(Error::Connect { address, cause }) if cause.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(Error::Connect { address, cause: io::Error::new(io::ErrorKind::PermissionDenied, NO_LOGIN) })
+            }
+            other => other.map(drop),
+        }
+    }
+
+    /// PLAIN serves every user, also one with a password from RabbitMQ.
+    async fn plain(&mut self, name: &str, password: &Secret) -> Result<(), Error> {
+        self.handshake("PLAIN").await?;
+        let plain = Plain { identity: b"", name: name.as_bytes(), password: password.bytes() };
+        self.authenticate(plain.write().into()).await.map(drop)
+    }
+
+    async fn scram(&mut self, name: &str, password: &Secret) -> Result<(), Error> {
+        let impostor = |why: String| Error::Code { code: ErrorCode::SaslAuthenticationFailed, message: Some(why) };
+        self.handshake("SCRAM-SHA-256").await?;
+        let client = scram::Client::new(name, &format!("{:032x}", rand::random::<u128>()));
+        let challenge = self.authenticate(client.message.clone().into()).await?;
+        let answer = client.answer(Hash::Sha256, password.bytes(), &challenge);
+        let answer = answer.map_err(|error| impostor(error.to_string()))?;
+
+        if self.authenticate(answer.message.into()).await? != answer.expected {
+            return Err(impostor("the server does not know the password".to_owned()));
+        }
+        Ok(())
+    }
+
+    async fn handshake(&mut self, mechanism: &'static str) -> Result<(), Error> {
+        if !self.versions.contains_key(&(SaslHandshakeRequest::API as i16)) {
+            return Err(Error::Unsupported("logins"));
+        }
+        let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism), ..Default::default() };
+        Error::check(self.call(1, &request).await?.error_code)
+    }
+
+    async fn authenticate(&mut self, auth_bytes: Bytes) -> Result<Bytes, Error> {
+        let response = self.call(1, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await?;
+        Error::check_with(response.error_code, response.error_message.as_ref().map(Str::as_str))?;
+        Ok(response.auth_bytes)
+    }
+
+    async fn call<R: RequestBody>(&mut self, version: i16, request: &R) -> Result<R::Response, Error> {
+        let request = messages::encode_request(version, 0, Some(CLIENT_ID), request)?;
+        let response = self.exchange(&request).await;
+        let response = response.map_err(|cause| Error::Connect { address: self.address.clone(), cause })?;
+        Ok(messages::decode_response(version, response)?.1)
+    }
+
+    async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
+        self.stream.write_all(request).await?;
+        self.stream.flush().await?;
+        let length = self.stream.read_u32().await?;
+        if length > RESPONSE_BYTES_MAX {
+            return Err(io::Error::other(NOT_KAFKA));
+        }
+        let mut response = vec![0; length as usize];
+        self.stream.read_exact(&mut response).await?;
+        Ok(response.into())
+    }
+}

@@ -1,0 +1,94 @@
+//! `flotilla cluster info|health|can-stop|config|features|streams`: one answer about all nodes.
+
+mod can_stop;
+mod config;
+mod features;
+mod health;
+mod streams;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use node_admin::views::Cluster;
+use node_core::config::units::parse_duration;
+
+use super::output::{Format, list, pairs, print};
+use super::{Admin, Output, get};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the cluster id, controller and nodes
+    #[command(after_help = "Examples:\n  flotilla cluster info")]
+    Info,
+    /// Check that every partition keeps an in-sync majority without a node; if not, list them and exit with code 1
+    #[command(after_help = "Examples:\n  flotilla cluster can-stop 2 --wait --timeout 10m")]
+    CanStop(can_stop::Options),
+    /// Check majority, leaders, disks, links and nodes, and say what to do; exit code 1 if there is a problem
+    #[command(alias = "status")]
+    #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
+    Health {
+        /// Wait until the cluster is healthy
+        #[arg(long, short)]
+        wait: bool,
+        /// How long to wait
+        #[arg(long, default_value = "60s", value_parser = parse_duration)]
+        timeout: Duration,
+    },
+    /// Cluster settings: get, set, unset, diff, history
+    Config {
+        #[command(subcommand)]
+        verb: config::Verb,
+    },
+    /// Cluster-wide feature levels: ls, set, finalize
+    Features {
+        #[command(subcommand)]
+        verb: features::Verb,
+    },
+    /// Show or set whether new queues of the type stream are streams; existing ones stay what they are
+    #[command(after_help = "Examples:\n  flotilla cluster streams\n  flotilla cluster streams on")]
+    Streams {
+        /// The new state
+        state: Option<streams::State>,
+    },
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Info => info(address, format).await,
+        Verb::Config { verb } => config::run(address, verb, format).await,
+        Verb::Features { verb } => features::run(address, verb, format).await,
+        Verb::Streams { state } => streams::run(address, state, format).await,
+        Verb::CanStop(options) => can_stop::run(address, &options, format).await,
+        Verb::Health { wait, timeout } => {
+            health::run(address, if wait { timeout } else { Duration::ZERO }, format).await
+        }
+    }
+}
+
+async fn info(address: &str, format: Format) -> anyhow::Result<ExitCode> {
+    let cluster: Cluster = get(address, "/v1/cluster").await?.json()?;
+    print(format, &cluster, |cluster| {
+        let alive: Vec<_> = cluster.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
+        pairs(&[
+            ("cluster", cluster.cluster_id.clone()),
+            ("controller", cluster.controller.map_or_else(|| "none".to_owned(), |id| format!("node {id}"))),
+            ("nodes", format!("{} of {} alive ({})", alive.len(), cluster.nodes.len(), list(&alive))),
+            ("topics", cluster.topics.to_string()),
+            ("partitions", format!("{}, {} without a leader", cluster.partitions, cluster.leaderless)),
+        ])
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,70 @@
+//! `flotilla cluster can-stop`: whether every partition keeps its majority without one node.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use node_admin::views::{CanStop, RiskView};
+use node_core::config::units::parse_duration;
+use tokio::time::{Instant, sleep};
+
+use crate::output::{Format, print, table};
+use crate::{get, http};
+
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Node id
+    node: u32,
+    /// Accept that partitions with one or two replicas stop, since waiting cannot help them
+    #[arg(long)]
+    ignore_unavoidable: bool,
+    /// Wait until the node can stop
+    #[arg(long, short)]
+    wait: bool,
+    /// How long to wait
+    #[arg(long, default_value = "60s", value_parser = parse_duration)]
+    timeout: Duration,
+}
+
+pub async fn run(address: &str, options: &Options, format: Format) -> anyhow::Result<ExitCode> {
+    http::parse(address)?;
+    let started = Instant::now();
+    let answer = loop {
+        let answer = ask(address, options).await;
+        let is_safe = answer.as_ref().is_ok_and(|answer| answer.safe);
+        if is_safe || !options.wait || started.elapsed() >= options.timeout {
+            break answer?;
+        }
+        sleep(POLL).await;
+    };
+
+    print(format, &answer, |answer| show(answer, options.node))?;
+    if !answer.safe && !options.ignore_unavoidable && answer.risks.iter().any(|risk| risk.unavoidable) {
+        eprintln!(
+            "Waiting cannot help one or two replicas. Add some with `flotilla topic alter NAME --replication 3`, or \
+             accept that they stop with `--ignore-unavoidable`."
+        );
+    }
+    Ok(if answer.safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn ask(address: &str, options: &Options) -> anyhow::Result<CanStop> {
+    let mut answer: CanStop = get(address, &format!("/v1/nodes/{}/can-stop", options.node)).await?.json()?;
+    answer.safe |= options.ignore_unavoidable && answer.risks.iter().all(|risk| risk.unavoidable);
+    Ok(answer)
+}
+
+fn show(answer: &CanStop, node: u32) -> String {
+    let verdict = match answer.safe {
+        true if answer.risks.is_empty() => return format!("safe: node {node} can stop\n"),
+        true => format!("safe: node {node} can stop; these have too few replicas, and stop with it\n"),
+        false => format!("unsafe: without node {node} these have no majority in sync\n"),
+    };
+    let row = |risk: &RiskView| {
+        [format!("{}-{}", risk.topic, risk.partition), risk.left.to_string(), risk.needed.to_string()]
+    };
+    let rows: Vec<_> = answer.risks.iter().map(row).collect();
+    verdict + &table(["PARTITION", "LEFT", "NEEDED"], &rows)
+}

@@ -1,0 +1,30 @@
+//! `flotilla cluster streams`: shows or sets the switch that decides what the queue type `stream` makes.
+
+use std::process::ExitCode;
+
+use clap::ValueEnum;
+use node_core::queues::Streams;
+use serde_json::json;
+
+use crate::output::{Format, print};
+use crate::{get, post};
+
+const PATH: &str = "/v1/cluster/streams";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum State {
+    On,
+    Off,
+}
+
+pub async fn run(address: &str, wanted: Option<State>, format: Format) -> anyhow::Result<ExitCode> {
+    let streams: Streams = match wanted {
+        Some(state) => post(address, PATH, &json!(Streams { enabled: state == State::On })).await?.json()?,
+        None => get(address, PATH).await?.json()?,
+    };
+    print(format, &streams, |streams| match streams.enabled {
+        true => "streams are on: a new queue of the type stream is a stream\n".to_owned(),
+        false => "streams are off: a new queue of the type stream is an ordinary queue\n".to_owned(),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

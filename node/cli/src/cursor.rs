@@ -1,0 +1,304 @@
+//! `flotilla cursor`: shows, creates, moves and removes named cursors, sets their rules, and redrives their dead.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use anyhow::anyhow;
+use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::config::units::{SeekTo, Whence};
+use node_core::cursors::{
+    CursorConsumer, CursorFigures, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::output::{Format, UNKNOWN, counted, known, note, pairs, print, table, time, warn};
+use super::quantity::argument;
+use super::whence::{hint, understood, whence};
+use super::{Admin, Output, delete, get, post, segment, terminal};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    /// Virtual host
+    #[arg(long, global = true, default_value = DEFAULT_VHOST)]
+    vhost: String,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List named cursors with their counts and lag
+    #[command(after_help = "Examples:\n  flotilla cursor ls\n  flotilla cursor ls orders")]
+    Ls {
+        /// Only the cursors of this stream, queue or topic
+        stream: Option<String>,
+    },
+    /// Show a cursor's counts, lag, rules and consumers
+    #[command(after_help = "Examples:\n  flotilla cursor describe orders billing")]
+    Describe(Which),
+    /// Show unread, pending and dead messages without consuming them
+    #[command(after_help = "Examples:\n  flotilla cursor peek orders billing --from 100 -n 20")]
+    Peek {
+        #[command(flatten)]
+        which: Which,
+        /// The first offset
+        #[arg(long, default_value_t = 0)]
+        from: i64,
+        /// Number of messages to show
+        #[arg(long, short = 'n', default_value_t = 10)]
+        limit: usize,
+    },
+    /// Create a cursor on a stream, a queue's log or a partition
+    #[command(after_help = "Examples:
+  flotilla cursor create orders billing
+  flotilla cursor create events audit -p 2 --from latest")]
+    Create {
+        #[command(flatten)]
+        which: Which,
+        /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+        #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+        #[arg(default_value = "earliest")]
+        from: Whence,
+    },
+    /// Set or unset rules of a cursor
+    #[command(after_help = "Examples:
+  flotilla cursor set orders billing delivery.limit=5 dead.letter.topic=failed
+  flotilla cursor set orders billing pins=true delivery.limit=")]
+    Set {
+        #[command(flatten)]
+        which: Which,
+        /// dead.letter.topic, delivery.limit, ordered.by or pins; an empty value unsets the rule
+        #[arg(required = true, value_name = "RULE=VALUE", value_parser = argument)]
+        rules: Vec<(String, String)>,
+    },
+    /// Rewind or skip a cursor to an offset or a time
+    #[command(alias = "reset", after_help = "Examples:\n  flotilla cursor seek orders billing --to 2h --dry-run")]
+    Seek {
+        #[command(flatten)]
+        which: Which,
+        /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+        #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+        to: Whence,
+        /// Show the result without moving the cursor
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Make a cursor's dead messages unread again, for this cursor alone
+    #[command(after_help = "Examples:\n  flotilla cursor redrive orders billing --limit 500")]
+    Redrive {
+        #[command(flatten)]
+        which: Which,
+        /// Maximum number of messages
+        #[arg(long, default_value_t = 1_000)]
+        limit: u64,
+        /// Show the result without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete a cursor with its consumers and pending messages; records stay
+    #[command(after_help = "Examples:\n  flotilla cursor rm orders billing")]
+    Rm {
+        #[command(flatten)]
+        which: Which,
+        /// Show what would be dropped without deleting the cursor
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Which {
+    /// Stream, queue or topic
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    stream: String,
+    /// Cursor name
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    /// Partition, if the topic has several
+    #[arg(long, short)]
+    partition: Option<i32>,
+}
+
+/// The admin address, output format and virtual host of a command.
+#[derive(Clone, Copy)]
+struct At<'a> {
+    address: &'a str,
+    format: Format,
+    vhost: &'a str,
+}
+
+impl At<'_> {
+    /// `verb` is empty, or begins with a slash.
+    fn path(self, which: &Which, verb: &str) -> String {
+        let [stream, name, vhost] = [&*which.stream, &*which.name, self.vhost].map(segment);
+        let partition = which.partition.map(|index| format!("&partition={index}")).unwrap_or_default();
+        format!("/v1/cursors/{stream}/{name}{verb}?vhost={vhost}{partition}")
+    }
+
+    async fn post<T: DeserializeOwned>(self, which: &Which, verb: &str, body: Value) -> anyhow::Result<T> {
+        post(self.address, &self.path(which, verb), &body).await?.json()
+    }
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
+    match options.verb {
+        Verb::Ls { stream } => return ls(at, stream).await,
+        Verb::Describe(which) => print(at.format, &get(at.address, &at.path(&which, "")).await?.json()?, described)?,
+        Verb::Peek { which, from, limit } => {
+            let path = format!("{}&from={from}&limit={limit}", at.path(&which, "/messages"));
+            let messages: Vec<CursorMessage> = get(at.address, &path).await?.json()?;
+            print(at.format, &messages, |messages| peeked(messages))?;
+        }
+        Verb::Create { which, from } => {
+            let created = at.post(&which, "", json!({ "from": position(from)? })).await;
+            let created: CursorMove = created.map_err(|error| anyhow!("{error:#}{}", hint(from)))?;
+            let unread = counted(created.unread_after, "unread message");
+            print(at.format, &created, |_| {
+                format!("created {} at offset {}, with {unread}\n", which.name, created.offset)
+            })?;
+        }
+        Verb::Set { which, rules } => set(at, &which, rules.into_iter().collect()).await?,
+        Verb::Seek { which, to, dry_run } => seek(at, &which, to, dry_run).await?,
+        Verb::Redrive { which, limit, dry_run } => {
+            let redriven = at.post(&which, "/redrive", json!({ "limit": limit, "dry_run": dry_run })).await?;
+            print(at.format, &redriven, |CursorRedriven { revived, stayed }| {
+                let stays: String = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n")).collect();
+                format!("{revived} {}unread again\n{stays}", if dry_run { "would be " } else { "" })
+            })?;
+        }
+        Verb::Rm { which, dry_run } => rm(at, &which, dry_run).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn position(whence: Whence) -> anyhow::Result<SeekTo> {
+    whence.in_cursor().map_err(anyhow::Error::msg)
+}
+
+fn shown(rules: &BTreeMap<String, String>) -> String {
+    let each: Vec<String> = rules.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if each.is_empty() { "-".to_owned() } else { each.join(" ") }
+}
+
+fn seconds(figures: &CursorFigures) -> String {
+    known(figures.lag_seconds.map(|seconds| format!("{seconds:.1}")))
+}
+
+async fn ls(at: At<'_>, stream: Option<String>) -> anyhow::Result<ExitCode> {
+    let only = stream.as_ref().map(|stream| format!("?vhost={}&stream={}", segment(at.vhost), segment(stream)));
+    let response = get(at.address, &format!("/v1/cursors{}", only.unwrap_or_default())).await?;
+    let mut cursors: Vec<NamedCursorReport> = response.json()?;
+    cursors.retain(|cursor| stream.is_some() || cursor.vhost == at.vhost);
+
+    let row = |cursor: &NamedCursorReport| {
+        let figure = |of: fn(&CursorFigures) -> u64| known(cursor.figures.as_ref().map(of));
+        [
+            cursor.stream.clone(),
+            cursor.partition.to_string(),
+            cursor.name.clone(),
+            figure(|figures| figures.unread),
+            figure(|figures| figures.pending),
+            known(cursor.figures.as_ref().map(seconds)),
+            figure(|figures| figures.lost),
+            figure(|figures| figures.dead),
+            figure(|figures| figures.consumers),
+            shown(&cursor.rules),
+        ]
+    };
+    let head = ["STREAM", "PARTITION", "CURSOR", "UNREAD", "PENDING", "SECONDS", "LOST", "DEAD", "CONSUMERS", "RULES"];
+    print(at.format, &cursors, |all| terminal::table(head, &Vec::from_iter(all.iter().map(row)), &["RULES"]))?;
+
+    if cursors.is_empty() {
+        super::queue::absent::vhost(at.address, at.vhost).await;
+    }
+    Ok(response.warn_of_lack())
+}
+
+fn described(detail: &NamedCursorDetail) -> String {
+    let cursor = &detail.cursor;
+    let words = |of: fn(&CursorFigures) -> String| known(cursor.figures.as_ref().map(of));
+    let dead = |figures: &CursorFigures| {
+        let CursorFigures { dead, revivable, dead_waiting, dead_without_record, .. } = figures;
+        format!("{dead} ever; {revivable} to redrive, {dead_waiting} waiting, {dead_without_record} without a record")
+    };
+    let head = pairs(&[
+        ("cursor", cursor.name.clone()),
+        ("stream", cursor.stream.clone()),
+        ("partition", format!("{}-{}", cursor.topic, cursor.partition)),
+        ("unread", words(|it| it.unread.to_string())),
+        ("pending", words(|it| format!("{}, of them {} without a record", it.pending, it.pending_without_record))),
+        ("lag", words(|it| format!("{} s", seconds(it)))),
+        ("lost", words(|it| it.lost.to_string())),
+        ("dead", words(dead)),
+        ("rules", shown(&cursor.rules)),
+    ]);
+
+    let row = |consumer: &CursorConsumer| {
+        let active = consumer.active_ms.map_or_else(|| "-".to_owned(), time);
+        [consumer.name.clone(), consumer.pending.to_string(), time(consumer.seen_ms), active]
+    };
+    let rows: Vec<_> = detail.consumers.iter().map(row).collect();
+    format!("{head}\n{}", table(["CONSUMER", "PENDING", "LAST ASKED", "LAST SERVED"], &rows))
+}
+
+fn peeked(messages: &[CursorMessage]) -> String {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let row = |message: &CursorMessage| {
+        let record = message.record.as_ref();
+        let headers = record.iter().flat_map(|record| &record.headers);
+        [
+            message.offset.to_string(),
+            message.id.clone(),
+            message.state.word().to_owned(),
+            or_dash(message.consumer.clone()),
+            or_dash(message.deliveries.map(|count| count.to_string())),
+            or_dash(record.and_then(|record| record.key.clone())),
+            record.map_or_else(|| "(the record has left the log)".to_owned(), |record| or_dash(record.value.clone())),
+            Vec::from_iter(headers.map(|header| format!("{}={}", header.name, header.value))).join(" "),
+        ]
+    };
+    let head = ["OFFSET", "ID", "STATE", "CONSUMER", "DELIVERIES", "KEY", "VALUE", "HEADERS"];
+    table(head, &messages.iter().map(row).collect::<Vec<_>>())
+}
+
+async fn set(at: At<'_>, which: &Which, changes: BTreeMap<String, String>) -> anyhow::Result<()> {
+    let rules: BTreeMap<String, String> = at.post(which, "/rules", json!({ "set": changes })).await?;
+    print(at.format, &rules, |rules| format!("rules of {}: {}\n", which.name, shown(rules)))?;
+
+    let Some(topic) = rules.get("dead.letter.topic") else { return Ok(()) };
+    if get(at.address, &format!("/v1/topics/{}/configs", segment(topic))).await.is_ok_and(|it| it.status == 404) {
+        warn(format!("there is no topic \"{topic}\" yet, so dead letters will wait (see `flotilla topic create`)"));
+    }
+    if !rules.contains_key("delivery.limit") {
+        warn("no message dies until delivery.limit is set");
+    }
+    Ok(())
+}
+
+async fn seek(at: At<'_>, which: &Which, to: Whence, dry_run: bool) -> anyhow::Result<()> {
+    let moved = at.post(which, "/seek", json!({ "to": position(to)?, "dry_run": dry_run })).await;
+    let moved: CursorMove = moved.map_err(|error| anyhow!("{error:#}{}", hint(to)))?;
+    note(format!("{} {} to {}", if dry_run { "would move" } else { "moved" }, which.name, understood(to)));
+    if let skipped @ 1.. = moved.unread_before.saturating_sub(moved.unread_after) {
+        note(format!("{} {}", if dry_run { "would skip" } else { "skipped" }, counted(skipped, "unread message")));
+    }
+
+    let row = [moved.offset.to_string(), moved.unread_before.to_string(), moved.unread_after.to_string()];
+    print(at.format, &moved, |_| table(["OFFSET", "UNREAD BEFORE", "UNREAD AFTER"], &[row]))
+}
+
+async fn rm(at: At<'_>, which: &Which, dry_run: bool) -> anyhow::Result<()> {
+    let was: NamedCursorReport =
+        delete(at.address, &at.path(which, ""), &json!({ "dry_run": dry_run })).await?.json()?;
+    let had = was.figures.map_or(UNKNOWN.to_owned(), |CursorFigures { unread, pending, dead_waiting, .. }| {
+        format!("{unread} unread, {pending} pending, {}", counted(dead_waiting, "waiting dead letter"))
+    });
+    print(at.format, &was, |_| format!("{} {} ({had})\n", if dry_run { "would delete" } else { "deleted" }, which.name))
+}

@@ -1,0 +1,272 @@
+//! `flotilla group`: shows the members, assignments and lag of consumer groups, and resets their committed offsets.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use node_core::config::units::{SeekTo, Whence};
+use node_core::groups::{
+    ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
+};
+
+use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
+use super::whence::{offsets, understood, whence};
+use super::{Admin, Bootstrap, Output, get, post, segment};
+use crate::client::Client;
+use crate::client_of;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List consumer groups with their members and lag
+    #[command(after_help = "Examples:\n  flotilla group ls")]
+    Ls,
+    /// Show the committed offset, lag and member of each partition
+    #[command(after_help = "Examples:\n  flotilla group describe readers")]
+    Describe {
+        /// Group id
+        group: String,
+    },
+    /// Reset the committed offsets of a group without members
+    #[command(
+        alias = "seek",
+        after_help = "Examples:
+  flotilla group reset readers --topic orders --to 2h --dry-run
+  flotilla group reset readers --topic orders --to '2026-01-31 12:00 local'
+  flotilla group reset readers --topic orders -p 0 --to 1500"
+    )]
+    Reset(Reset),
+    /// Trigger a rebalance of a group
+    #[command(after_help = "Examples:\n  flotilla group rebalance readers --watch")]
+    Rebalance(Rebalance),
+    /// Remove a member from a group; its partitions are reassigned
+    #[command(after_help = "Examples:\n  flotilla group remove readers rdkafka-2239475")]
+    Remove {
+        /// Group id
+        group: String,
+        /// Member id, as `describe -o json` gives it
+        member: String,
+    },
+    /// Delete groups without members, and their committed offsets
+    #[command(after_help = "Examples:\n  flotilla group rm readers")]
+    Rm {
+        /// Group ids
+        #[arg(required = true)]
+        groups: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Reset {
+    /// Group id
+    group: String,
+    /// Topic
+    #[arg(long, short)]
+    topic: String,
+    /// Only these partitions
+    #[arg(long, short, value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+    to: Whence,
+    /// Show the new offsets without committing them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+struct Rebalance {
+    /// Group id
+    group: String,
+    /// Only show the group's state
+    #[arg(long)]
+    dry_run: bool,
+    /// Wait until the group is stable
+    #[arg(long, short, conflicts_with = "dry_run")]
+    watch: bool,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let client = client_of(&options.bootstrap.bootstrap);
+    let format = options.output.output;
+    let admin = &options.admin.admin;
+    match options.verb {
+        Verb::Ls => return ls(admin, format).await,
+        Verb::Describe { group } => describe(format, &one(admin, &group).await?.into())?,
+        Verb::Reset(reset) => self::reset(&client, format, reset).await?,
+        Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
+        Verb::Remove { group, member } => {
+            let before = one(admin, &group).await?;
+            let failed = || format!("cannot remove \"{member}\" (`flotilla group describe {group}` names the members)");
+            client.remove_member(&group, &member).await.with_context(failed)?;
+            let after = one(admin, &group).await?;
+            told(format, &group, &[("members", before.members.len()), ("members_after", after.members.len())])?;
+        }
+        Verb::Rm { groups } => {
+            for group in groups {
+                let offsets = one(admin, &group).await?.partitions.len();
+                ensure_no_members(&group, client.members(&group).await?)?;
+                client.delete_group(&group).await?;
+                told(format, &group, &[("offsets_removed", offsets)])?;
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
+    get(admin, &format!("/v1/groups/{}", segment(group))).await?.json()
+}
+
+/// `-` without partitions, since 0 would say that all is read. `20+?` if only a part of the lag is known.
+fn lag(shown: &ShownGroup) -> String {
+    match shown.group.lag {
+        _ if shown.group.partitions.is_empty() => "-".to_owned(),
+        0 if shown.lag_partial => UNKNOWN.to_owned(),
+        lag if shown.lag_partial => format!("{lag}+{UNKNOWN}"),
+        lag => lag.to_string(),
+    }
+}
+
+fn warn_of_unknown_lags(groups: &[ShownGroup]) {
+    let rows = groups.iter().flat_map(|shown| &shown.group.partitions);
+    let unknown: BTreeSet<_> = rows.filter(|row| row.lag.is_none()).map(|row| (&row.topic, row.partition)).collect();
+    if !unknown.is_empty() {
+        let partitions = counted(unknown.len() as u64, "partition");
+        warn(format!("no leader answers for {partitions}, so the lag there is unknown; see `flotilla cluster health`"));
+    }
+}
+
+/// The polling interval of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+async fn rebalance(admin: &str, format: Format, wanted: &Rebalance) -> anyhow::Result<()> {
+    let path = format!("/v1/groups/{}/rebalance", segment(&wanted.group));
+    let ask = async |dry_run: bool| -> anyhow::Result<Rebalanced> {
+        post(admin, &path, &serde_json::json!({ "dry_run": dry_run })).await?.json()
+    };
+    let mut rebalanced = ask(wanted.dry_run).await?;
+    while wanted.watch && rebalanced.after.state != "Stable" {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        rebalanced.after = ask(true).await?.after;
+    }
+    print(format, &rebalanced, |Rebalanced { before, after }| {
+        let row = |name: &str, group_state: &GroupState| {
+            let generation = group_state.generation.to_string();
+            let members = group_state.members.to_string();
+            [name.to_owned(), group_state.state.clone(), generation, members]
+        };
+        table(["", "STATE", "GENERATION", "MEMBERS"], &[row("before", before), row("after", after)])
+    })
+}
+
+fn told(format: Format, group: &str, facts: &[(&str, usize)]) -> anyhow::Result<()> {
+    let mut value = serde_json::json!({ "group": group });
+    facts.iter().for_each(|(name, count)| value[*name] = (*count).into());
+    print(format, &value, |_| {
+        let facts: Vec<String> =
+            facts.iter().map(|(name, count)| format!("{} {count}", name.replace('_', " "))).collect();
+        format!("{group}: {}\n", facts.join(", "))
+    })
+}
+
+async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
+    let response = get(admin, "/v1/groups").await?;
+    let groups: Vec<ShownGroup> = response.json::<Vec<ConsumerGroup>>()?.into_iter().map(ShownGroup::from).collect();
+    print(format, &groups, |groups| {
+        let row = |shown: &ShownGroup| {
+            let group = &shown.group;
+            [
+                group.group.clone(),
+                group.protocol.clone(),
+                group.state.clone(),
+                group.members.len().to_string(),
+                group.partitions.len().to_string(),
+                lag(shown),
+                group.coordinator.to_string(),
+            ]
+        };
+        let head = ["GROUP", "PROTOCOL", "STATE", "MEMBERS", "PARTITIONS", "LAG", "COORDINATOR"];
+        table(head, &groups.iter().map(row).collect::<Vec<_>>())
+    })?;
+
+    warn_of_unknown_lags(&groups);
+    Ok(response.warn_of_lack())
+}
+
+fn describe(format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
+    print(format, shown, |ShownGroup { group, .. }| {
+        let tenths = |number: Option<f64>| known(number.map(|number| format!("{number:.1}")));
+        let row = |partition: &PartitionLag| {
+            [
+                format!("{}-{}", partition.topic, partition.partition),
+                partition.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+                known(partition.end),
+                known(partition.lag),
+                tenths(partition.lag_seconds),
+                tenths(partition.growth_per_second),
+                partition.owner.clone().unwrap_or_else(|| "-".to_owned()),
+                partition.host.clone().unwrap_or_else(|| "-".to_owned()),
+            ]
+        };
+        let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
+        let members = counted(group.members.len() as u64, "member");
+        let title =
+            format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(shown));
+        title + &super::terminal::table(head, &group.partitions.iter().map(row).collect::<Vec<_>>(), &["GROWTH/S"])
+    })?;
+    warn_of_unknown_lags(std::slice::from_ref(shown));
+    Ok(())
+}
+
+/// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are
+/// those of `Groups::reset_group`, and both commit through `Groups::group_command`.
+async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<()> {
+    let Reset { group, topic, partition, to, dry_run } = reset;
+    let partitions = client.chosen_partitions(&topic, &partition, false).await?;
+    ensure_no_members(&group, client.members(&group).await?)?;
+
+    let before = client.committed(&group, &topic, &client.partitions(&topic, false).await?).await?;
+    let starts = offsets(client, &topic, &partitions, Whence::At(SeekTo::Start)).await?;
+    let after = offsets(client, &topic, &partitions, to).await?;
+    if !dry_run {
+        client.commit(&group, &topic, &after).await?;
+    }
+
+    let mut moved = Vec::new();
+    let mut skipped = 0;
+    for (partition, after) in after {
+        let before = before.get(&partition).copied();
+        let first_unread = before.unwrap_or(0).max(starts[&partition]);
+        skipped += (after - first_unread).max(0).unsigned_abs();
+        moved.push(OffsetMove { topic: topic.clone(), partition, before, after });
+    }
+
+    note(format!("{} {group} to {}", if dry_run { "would move" } else { "moved" }, understood(to)));
+    if skipped > 0 {
+        note(format!("{} {}", if dry_run { "would skip" } else { "skipped" }, counted(skipped, "unread record")));
+    }
+    if before.is_empty() {
+        warn(format!("group {group} is new to topic {topic}: it had no offsets there (see `flotilla group ls`)"));
+    }
+    print(format, &moved, |moved| {
+        let row = |one: &OffsetMove| {
+            let before = one.before.map_or_else(|| "-".to_owned(), |before| before.to_string());
+            [format!("{}-{}", one.topic, one.partition), before, one.after.to_string()]
+        };
+        table(["PARTITION", "BEFORE", "AFTER"], &moved.iter().map(row).collect::<Vec<_>>())
+    })
+}

@@ -1,0 +1,48 @@
+//! `flotilla leader transfer`: hand a partition over to another of its replicas.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use node_admin::views::LedBy;
+use serde_json::json;
+
+use super::output::{Format, print};
+use super::{Admin, Output, post, segment};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Transfer a partition's leadership; clients follow automatically
+    #[command(after_help = "Examples:\n  flotilla leader transfer orders 0 --to 2")]
+    Transfer {
+        /// Topic name
+        topic: String,
+        /// Partition number
+        partition: u32,
+        /// Node id of the new leader [default: the preferred leader]
+        #[arg(long)]
+        to: Option<u32>,
+    },
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let Verb::Transfer { topic, partition, to } = options.verb;
+    let path = format!("/v1/topics/{}/partitions/{partition}/leader", segment(&topic));
+    transfer(&options.admin.admin, &path, to, options.output.output).await
+}
+
+/// Transfers the leadership of the Raft group at `path`.
+pub async fn transfer(address: &str, path: &str, to: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
+    let led: LedBy = post(address, path, &json!({ "node": to })).await?.json()?;
+    print(format, &led, |led| format!("node {} leads\n", led.node))?;
+    Ok(ExitCode::SUCCESS)
+}

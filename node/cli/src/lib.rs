@@ -1,0 +1,272 @@
+//! The command line: noun, then verb; one file per noun, and `common` for what they share.
+//! Owns parsing, the runtime of a command and its exit code.
+//! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
+#![forbid(unsafe_code)]
+
+mod acl;
+mod backup;
+pub mod bench;
+pub mod check;
+pub mod client;
+pub mod cluster;
+mod common;
+mod completion;
+mod connection;
+mod context;
+mod cursor;
+pub mod dev;
+pub mod group;
+pub mod leader;
+pub mod node;
+pub mod operation;
+pub mod partition;
+mod policy;
+pub mod queue;
+pub mod raft;
+pub mod rebalance;
+mod restore;
+mod security;
+pub mod server;
+pub mod topic;
+mod user;
+mod vhost;
+mod whence;
+
+use std::ffi::OsString;
+use std::future::Future;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use node_core::Doors;
+
+use common::credentials::Login;
+pub use common::credentials::client_of;
+pub use common::output;
+use common::{credentials, discover, grammar, http, quantity, terminal};
+pub use context::Bootstrap;
+pub use http::{Response, delete, get, post, segment};
+pub use output::Output;
+
+/// Flotilla: one log, every client. A distributed queue cluster in one binary.
+#[derive(Debug, Parser)]
+#[command(name = "flotilla", version, propagate_version = true, max_term_width = 120)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Start a cluster of real processes on this machine
+    #[command(after_help = "Examples:
+  flotilla dev
+  flotilla dev --nodes 1 --ephemeral
+  flotilla dev --kafka-port 19092 --amqp-port 15672")]
+    Dev(dev::Options),
+    /// Run one node
+    #[command(after_help = "Examples:
+  flotilla server --config /etc/flotilla/node.toml
+  flotilla server --set log.level=debug --print-config")]
+    Server(server::Options),
+    /// Topics: ls, create, describe, alter, rm, produce, consume
+    Topic(topic::Options),
+    /// Queues: ls, describe, declare, bind, unbind, peek, purge, redrive, seek, delete
+    Queue(queue::Options),
+    /// Exchanges: ls, declare, bind, unbind, delete
+    Exchange(queue::exchange::Options),
+    /// Virtual hosts: ls, add, delete
+    Vhost(vhost::Options),
+    /// Queue policies: ls, set, delete
+    Policy(policy::Options),
+    /// AMQP connections: ls
+    Connection(connection::Options),
+    /// Consumer groups: ls, describe, reset, rebalance, remove, rm
+    Group(group::Options),
+    /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
+    Cursor(cursor::Options),
+    /// The cluster as a whole: info, health, can-stop, config, features
+    Cluster(cluster::Options),
+    /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
+    Node(node::Options),
+    /// Replicas of a partition: describe, move
+    Partition(partition::Options),
+    /// Partition leadership: transfer
+    Leader(leader::Options),
+    /// Balance replicas and leaders across nodes: plan, apply, status
+    Rebalance(rebalance::Options),
+    /// Long-running operations: ls, describe, watch, pause, resume, cancel
+    Operation(operation::Options),
+    /// Raft groups of one node: ls, quorum, transfer
+    Raft(raft::Options),
+    /// Users: ls, add, passwd, role, grant, revoke, adopt, rm
+    User(user::Options),
+    /// Who may do what: ls, allow, deny, rm, check, missing, mode
+    Acl(acl::Options),
+    /// Encryption for clients: status, init, ca, rotate, require
+    Tls(security::TlsOptions),
+    /// Whether clients must log in: status, require
+    Login(security::LoginOptions),
+    /// Back up a running cluster into a folder
+    #[command(after_help = "Examples:
+  flotilla backup backups/monday
+  flotilla backup backups/outage --partial")]
+    Backup(backup::Options),
+    /// Restore a backup into the data folders of a new cluster, or one topic into a running cluster
+    #[command(after_help = "Examples:
+  flotilla restore backups/monday restored
+  flotilla restore backups/monday --dry-run
+  flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2
+  flotilla restore backups/monday --topic orders --as orders-monday")]
+    Restore(restore::Options),
+    /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
+    Bench(bench::Options),
+    /// Saved cluster addresses: ls, add, use, rm
+    Context(context::Options),
+    /// Check configuration files
+    Check(check::Options),
+    /// Print a completion script
+    #[command(after_help = "Examples:
+  flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla
+  flotilla completion fish > ~/.config/fish/completions/flotilla.fish")]
+    Completion {
+        /// Shell to print the script for
+        shell: clap_complete::Shell,
+    },
+    /// Write a manual page for each command into an existing folder
+    #[command(hide = true)]
+    Manual { folder: PathBuf },
+}
+
+/// How to reach a node's HTTP listener.
+#[derive(Clone, Debug, Args)]
+pub struct Admin {
+    /// Admin (HTTP) addresses, comma-separated; the first ready node is used
+    #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
+    pub admin: String,
+}
+
+/// Parses the command line and runs it. `flotilla server` opens `doors`.
+pub fn main(doors: Doors) -> ExitCode {
+    let chosen = context::choose();
+    let words: Vec<OsString> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == completion::HOOK) {
+        let _or_anonymous = context::log_in(Login::default(), credentials::Command::default(), false);
+        return on_one_thread(completion::candidates(definition(), words[1..].to_vec())).unwrap_or(ExitCode::FAILURE);
+    }
+    let (cli, matches) = parse(words).unwrap_or_else(|error| grammar::exit(&error));
+    // Commands that contact no cluster run even if the contexts file is broken.
+    let asks_nobody = matches!(
+        cli.command,
+        Command::Dev(_)
+            | Command::Server(_)
+            | Command::Check(_)
+            | Command::Completion { .. }
+            | Command::Context(_)
+            | Command::Restore(restore::Options { topic: None, .. })
+            | Command::Manual { .. }
+    );
+    let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
+    match chosen.and_then(|()| run(cli.command, doors)) {
+        Ok(code) => code,
+        Err(error) => {
+            output::note(format!("error: {error:#}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn definition() -> clap::Command {
+    let reaches_cluster = |noun: &clap::Command| {
+        let mut flags = noun.get_arguments().filter(|flag| flag.is_global_set());
+        flags.any(|flag| flag.get_id() == "admin" || flag.get_id() == "bootstrap") || noun.get_name() == "bench"
+    };
+    let with_login = |noun: clap::Command| {
+        let flags = Login::augment_args(clap::Command::new("login"));
+        if reaches_cluster(&noun) { noun.args(flags.get_arguments()) } else { noun }
+    };
+    grammar::extend(Cli::command().mut_subcommands(with_login))
+}
+
+fn parse(words: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
+    let matches = grammar::parse(definition(), words)?;
+    Ok((Cli::from_arg_matches(&matches)?, matches))
+}
+
+/// Sets the login of the process. A benchmark that starts its own cluster has none.
+fn log_in(root: &ArgMatches) -> anyhow::Result<()> {
+    let levels: Vec<_> = std::iter::successors(Some(root), |level| Some(level.subcommand()?.1)).collect();
+    let [_, .., verb] = levels[..] else { return Ok(()) };
+    if matches!(verb.try_get_one("dev"), Ok(Some(true))) {
+        return Ok(());
+    }
+
+    let value = |id| verb.try_get_one::<String>(id).ok().flatten();
+    let is_given = |id| value(id).is_some() && verb.value_source(id) != Some(ValueSource::DefaultValue);
+    let command = credentials::Command {
+        is_https: value("admin").is_some_and(|list| credentials::is_https(list)),
+        default_admin: value("admin").filter(|_| !is_given("admin")).cloned(),
+        asks_all_nodes: root.subcommand_name() == Some("backup"),
+    };
+    context::log_in(Login::from_arg_matches(verb)?, command, is_given("admin") || is_given("bootstrap"))
+}
+
+fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Dev(options) => on_runtime(dev::run(options)),
+        Command::Server(options) => server::run(options, doors),
+        Command::Topic(options) => on_runtime(topic::run(options)),
+        Command::Queue(options) => on_runtime(queue::run(options)),
+        Command::Exchange(options) => on_runtime(queue::exchange::run(options)),
+        Command::Vhost(options) => on_runtime(vhost::run(options)),
+        Command::Policy(options) => on_runtime(policy::run(options)),
+        Command::Connection(options) => on_runtime(connection::run(options)),
+        Command::Group(options) => on_runtime(group::run(options)),
+        Command::Cursor(options) => on_runtime(cursor::run(options)),
+        Command::Cluster(options) => on_runtime(cluster::run(options)),
+        Command::Node(options) => on_runtime(node::run(options)),
+        Command::Partition(options) => on_runtime(partition::run(options)),
+        Command::Leader(options) => on_runtime(leader::run(options)),
+        Command::Rebalance(options) => on_runtime(rebalance::run(options)),
+        Command::Operation(options) => on_runtime(operation::run(options)),
+        Command::Raft(options) => on_runtime(raft::run(options)),
+        Command::Acl(options) => on_runtime(acl::run(options)),
+        Command::User(options) => on_runtime(user::run(options)),
+        Command::Tls(options) => on_runtime(security::tls(options)),
+        Command::Login(options) => on_runtime(security::login(options)),
+        Command::Backup(options) => on_runtime(backup::run(options)),
+        Command::Restore(options) => on_runtime(restore::run(options)),
+        Command::Bench(options) => on_one_thread(bench::run(options)),
+        Command::Context(options) => on_runtime(context::run(&options)),
+        Command::Check(options) => check::run(&options),
+        Command::Completion { shell } => completion::script(definition(), shell),
+        Command::Manual { folder } => {
+            clap_mangen::generate_to(definition(), folder)?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+/// Runs a command to completion, without waiting for its leftover tasks, such as a read of standard input.
+fn on_runtime(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
+    to_its_end(tokio::runtime::Builder::new_multi_thread().worker_threads(2), command)
+}
+
+/// Runs a command on this thread, so that hand-offs between threads do not distort a benchmark.
+fn on_one_thread(command: impl Future<Output = anyhow::Result<ExitCode>>) -> anyhow::Result<ExitCode> {
+    to_its_end(&mut tokio::runtime::Builder::new_current_thread(), command)
+}
+
+fn to_its_end(
+    runtime: &mut tokio::runtime::Builder,
+    command: impl Future<Output = anyhow::Result<ExitCode>>,
+) -> anyhow::Result<ExitCode> {
+    let runtime = runtime.enable_all().build()?;
+    let result = runtime.block_on(Box::pin(command));
+    runtime.shutdown_background();
+    result
+}
+
+#[cfg(test)]
+mod tests;

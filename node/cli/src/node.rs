@@ -1,0 +1,152 @@
+//! `flotilla node ls|describe|drain|undrain|decommission|recommission|rm`: shows nodes, and moves work off them.
+
+mod show;
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use node_admin::views::{Begun, Leaving};
+use node_core::cluster::NodeReport;
+use serde_json::json;
+
+use super::operation;
+use super::output::{Format, print};
+use super::{Admin, Output, context, delete, get, post};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List nodes with version, uptime, free disk and memory
+    #[command(after_help = "Examples:\n  flotilla node ls --admin node1:9640,node2:9640")]
+    Ls,
+    /// Show a node's addresses, version, uptime, disk, memory and open files
+    #[command(after_help = "Examples:\n  flotilla node describe 2")]
+    Describe {
+        /// Node id [default: all nodes]
+        node: Option<u32>,
+    },
+    /// Move all leaderships off a node before stopping it; refused if a partition would lose its majority
+    #[command(after_help = "Examples:\n  flotilla node drain 2 --watch")]
+    Drain(Taking),
+    /// Let a drained node lead again, and return its leaderships
+    #[command(after_help = "Examples:\n  flotilla node undrain 2")]
+    Undrain {
+        /// Node id
+        node: u32,
+    },
+    /// Move all replicas off a node before removing it; refused if a replica has nowhere to go
+    #[command(after_help = "Examples:\n  flotilla node decommission 4 --dry-run")]
+    Decommission(Taking),
+    /// Let a decommissioned node hold replicas again
+    #[command(after_help = "Examples:\n  flotilla node recommission 4")]
+    Recommission {
+        /// Node id
+        node: u32,
+    },
+    /// Remove a dead, decommissioned node from the cluster; its data folder cannot rejoin
+    #[command(after_help = "Examples:\n  flotilla node rm 4")]
+    Rm {
+        /// Node id
+        node: u32,
+        /// Validate without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// The arguments that `drain` and `decommission` share.
+#[derive(Debug, Args)]
+struct Taking {
+    /// Node id
+    node: u32,
+    /// Only check, and show what would be done
+    #[arg(long)]
+    dry_run: bool,
+    /// Go on although partitions would stop, or lose a replica or a rack, and list them
+    #[arg(long)]
+    force: bool,
+    /// Show progress until the operation ends
+    #[arg(long, short)]
+    watch: bool,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Ls => {
+            print(format, &nodes(address).await?, |nodes| show::table(nodes))?;
+            context::refresh(address).await;
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Describe { node } => describe(address, node, format).await,
+        Verb::Drain(taking) => take(address, "drain", &taking, format).await,
+        Verb::Decommission(taking) => take(address, "decommission", &taking, format).await,
+        Verb::Rm { node, dry_run } => {
+            let answer = delete(address, &format!("/v1/nodes/{node}"), &json!({ "dry_run": dry_run })).await?;
+            answer.json::<serde_json::Value>()?;
+            print(format, &node, |node| match dry_run {
+                true => format!("it can be done: removal of node {node}\n"),
+                false => format!("node {node} is removed; with an empty data folder it may join again\n"),
+            })?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Undrain { node } | Verb::Recommission { node } => {
+            let answer = post(address, &format!("/v1/nodes/{node}/recommission"), &json!({})).await?;
+            answer.json::<serde_json::Value>()?;
+            print(format, &node, |node| format!("node {node} serves\n"))?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> anyhow::Result<ExitCode> {
+    let Taking { node, dry_run, force, watch } = taking;
+    let mut options = json!({ "dry_run": dry_run });
+    // An older build refuses the field.
+    if *force {
+        options["force"] = true.into();
+    }
+    let taken: Leaving = post(address, &format!("/v1/nodes/{node}/{verb}"), &options).await?.json()?;
+    for cost in &taken.costs {
+        eprintln!("warning: {cost}");
+    }
+    if !dry_run {
+        return operation::begun(address, &Begun { operation: taken.operation }, *watch, format).await;
+    }
+    print(format, &taken, |taken| match taken.moves.is_empty() {
+        true => format!("it can be done: {verb} of node {node}\n"),
+        false => operation::moves(&taken.moves),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn nodes(address: &str) -> anyhow::Result<Vec<NodeReport>> {
+    get(address, "/v1/nodes").await?.json()
+}
+
+async fn describe(address: &str, id: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
+    let nodes = nodes(address).await?;
+    match id {
+        None => print(format, &nodes, |nodes| nodes.iter().map(show::details).collect::<Vec<_>>().join("\n"))?,
+        Some(id) => {
+            let node = nodes.iter().find(|node| node.id.0 == id);
+            print(
+                format,
+                node.with_context(|| format!("there is no node {id} (see `flotilla node ls`)"))?,
+                show::details,
+            )?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

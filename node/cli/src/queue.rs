@@ -1,0 +1,369 @@
+//! `flotilla queue ...`: declares, binds, shows and deletes queues. `exchange` shares the bindings.
+
+pub(super) mod absent;
+pub mod exchange;
+mod operate;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::queues::{
+    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueKind, QueueReport, QueueStats, QueueTraffic,
+    STREAM_IN_NAME_ONLY, Values,
+};
+use serde_json::{Value, json};
+
+use super::output::{Format, UNKNOWN, bytes, counted, note, pairs, print, table, warn};
+use super::quantity::{argument, arguments};
+use super::{Admin, Output, delete, get, post, segment};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    /// Virtual host
+    #[arg(long, global = true, default_value = DEFAULT_VHOST)]
+    vhost: String,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+/// The admin address, output format and virtual host of a command.
+#[derive(Clone, Copy)]
+struct At<'a> {
+    address: &'a str,
+    format: Format,
+    vhost: &'a str,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List queues with their message and consumer counts
+    #[command(after_help = "Examples:\n  flotilla queue ls --vhost shop")]
+    Ls,
+    /// Show a queue's message counts, arguments, topic, leader and bindings
+    #[command(after_help = "Examples:\n  flotilla queue describe jobs")]
+    Describe {
+        /// Queue name
+        name: String,
+    },
+    /// Declare a queue, or turn a topic with one partition into a queue
+    #[command(after_help = "Examples:\n  flotilla queue declare jobs -a x-message-ttl=1h -a x-max-length-bytes=10MB")]
+    Declare {
+        /// Queue name
+        name: String,
+        /// Not durable
+        #[arg(long)]
+        transient: bool,
+        /// Delete the queue when its last consumer leaves
+        #[arg(long)]
+        auto_delete: bool,
+        /// Arguments such as x-message-ttl=1h
+        #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
+        argument: Vec<(String, String)>,
+    },
+    /// Bind a queue to an exchange
+    #[command(after_help = "Examples:\n  flotilla queue bind amq.topic jobs --key 'order.*'")]
+    Bind(Binding),
+    /// Remove a binding of a queue
+    #[command(after_help = "Examples:\n  flotilla queue unbind amq.topic jobs --key 'order.*'")]
+    Unbind(Binding),
+    /// Show messages without consuming them
+    #[command(after_help = "Examples:\n  flotilla queue peek jobs --from 100 -n 20 --body")]
+    Peek(operate::Peek),
+    /// Delete all messages that are not awaiting acknowledgement
+    #[command(after_help = "Examples:\n  flotilla queue purge jobs")]
+    Purge {
+        /// Queue name
+        name: String,
+    },
+    /// Free the disks of a queue's history: the acknowledged and purged messages that it keeps for seek
+    #[command(after_help = "Examples:\n  flotilla queue trim jobs")]
+    Trim {
+        /// Queue name
+        name: String,
+        /// Also trim a queue of the type stream, a topic that is older than its queue, or one that groups may read
+        #[arg(long)]
+        force: bool,
+    },
+    /// Move dead letters back to their original queues, or to another queue
+    #[command(after_help = "Examples:\n  flotilla queue redrive failed --limit 500")]
+    Redrive(operate::Redrive),
+    /// Rewind or skip a queue to an offset or a time
+    #[command(
+        alias = "reset",
+        after_help = "Examples:
+  flotilla queue seek jobs --to 2h
+  flotilla queue seek jobs --to 2026-01-31T12:00:00+01:00"
+    )]
+    Seek(operate::Seek),
+    /// Delete a queue with its messages and bindings
+    #[command(after_help = "Examples:\n  flotilla queue delete jobs")]
+    Delete {
+        /// Queue name
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Binding {
+    /// Source exchange
+    source: String,
+    /// Destination queue or exchange
+    destination: String,
+    /// Binding key
+    #[arg(long, short, alias = "routing-key", default_value = "")]
+    key: String,
+    /// Arguments such as x-match=any
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
+    argument: Vec<(String, String)>,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
+    match options.verb {
+        Verb::Ls => ls(at).await?,
+        Verb::Describe { name } => describe(at, &name).await?,
+        Verb::Declare { name, transient, auto_delete, argument } => {
+            let arguments = arguments(ArgumentsOf::Queue, argument)?;
+            let wanted = json!({
+                "vhost": at.vhost, "name": name, "durable": !transient, "auto_delete": auto_delete, "arguments": arguments,
+            });
+            let queue: QueueReport = post(at.address, "/v1/queues", &wanted).await?.json()?;
+            print(at.format, &queue, |queue| format!("queue {} is there, in topic {}\n", queue.name, queue.topic))?;
+            if queue.kind == QueueKind::StreamInNameOnly {
+                warn(STREAM_IN_NAME_ONLY);
+            }
+            absent::exchanges(at.address, at.vhost, &arguments).await;
+        }
+        Verb::Bind(binding) => bind(at, binding, DestinationKind::Queue).await?,
+        Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Queue).await?,
+        Verb::Peek(peek) => operate::peek(at, peek).await?,
+        Verb::Purge { name } => operate::purge(at, &name).await?,
+        Verb::Trim { name, force } => operate::trim(at, &name, force).await?,
+        Verb::Redrive(redrive) => operate::redrive(at, redrive).await?,
+        Verb::Seek(seek) => operate::seek(at, seek).await?,
+        Verb::Delete { name } => {
+            let queue = report(at, &name).await.ok();
+            remove(at, "queues", &name, false).await?;
+            note_dropped(queue.as_ref().map(std::slice::from_ref));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn remove(at: At<'_>, kind: &str, name: &str, if_unused: bool) -> anyhow::Result<()> {
+    let how = json!({ "vhost": at.vhost, "if_unused": if_unused });
+    delete(at.address, &format!("/v1/{kind}/{}", segment(name)), &how).await?.json::<Value>()?;
+    print(at.format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))
+}
+
+/// Says how many messages went with deleted queues, by their reports from before. `None` if they could not be listed.
+pub(super) fn note_dropped(queues: Option<&[QueueReport]>) {
+    let waiting = |stats: QueueStats| stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
+    let total: Option<u64> = queues.and_then(|queues| queues.iter().map(|queue| queue.stats.map(waiting)).sum());
+    match total {
+        Some(total) => note(format!("dropped {}", counted(total, "message"))),
+        None => note("dropped an unknown number of messages: a leader did not answer"),
+    }
+}
+
+fn wanted(vhost: &str, binding: Binding, destination_type: DestinationKind) -> anyhow::Result<BindingReport> {
+    let Binding { source, destination, key, argument } = binding;
+    let arguments = arguments(ArgumentsOf::Binding, argument)?;
+    Ok(BindingReport { vhost: vhost.to_owned(), source, destination, destination_type, key, arguments })
+}
+
+async fn bind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
+    let wanted = json!(wanted(at.vhost, binding, to)?);
+    post(at.address, "/v1/bindings", &wanted).await?.json::<Value>()?;
+    print(at.format, &wanted, |_| "bound\n".to_owned())
+}
+
+/// Succeeds without such a binding, as in RabbitMQ. Only the node can compare arguments, so the bindings are counted.
+async fn unbind(at: At<'_>, binding: Binding, to: DestinationKind) -> anyhow::Result<()> {
+    let wanted = wanted(at.vhost, binding, to)?;
+    let before = absent::binding_keys(at.address, &wanted).await;
+    delete(at.address, "/v1/bindings", &json!(wanted)).await?.json::<Value>()?;
+    print(at.format, &json!(wanted), |_| "unbound\n".to_owned())?;
+
+    if let Some(keys) = absent::binding_keys(at.address, &wanted).await
+        && before.as_ref() == Some(&keys)
+    {
+        absent::binding(&wanted, &keys);
+    }
+    Ok(())
+}
+
+fn leader(queue: &QueueReport) -> String {
+    queue.leader.map_or_else(|| "-".to_owned(), |node| node.to_string())
+}
+
+fn features(durable: bool, marks: &[(&str, bool)]) -> String {
+    let kept = [("durable", durable)];
+    let set = kept.iter().chain(marks).filter(|(_, set)| *set).map(|(name, _)| *name);
+    set.collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn shown(arguments: &Values) -> String {
+    arguments.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+fn policy(queue: &QueueReport) -> String {
+    let name = queue.policy.as_deref();
+    name.map_or_else(|| "-".to_owned(), |name| format!("{name}: {}", shown(&queue.policy_definition)))
+}
+
+fn marks(queue: &QueueReport) -> String {
+    let is_stream = queue.kind == QueueKind::Stream;
+    features(
+        queue.durable,
+        &[("exclusive", queue.exclusive), ("auto-delete", queue.auto_delete), ("stream", is_stream)],
+    )
+}
+
+async fn ls(at: At<'_>) -> anyhow::Result<()> {
+    let mut queues: Vec<QueueReport> = get(at.address, "/v1/queues").await?.json()?;
+    queues.retain(|queue| queue.vhost == at.vhost);
+    print(at.format, &queues, |queues| {
+        let row = |queue: &QueueReport| {
+            let number = |of: fn(&QueueStats) -> u64| known(queue, |stats| of(stats).to_string());
+            [
+                queue.name.clone(),
+                queue.topic.clone(),
+                leader(queue),
+                number(|stats| stats.counts.ready),
+                number(|stats| stats.counts.unacked),
+                number(|stats| stats.counts.delayed),
+                number(|stats| stats.dead.all()),
+                number(|stats| stats.counts.consumers),
+                known(queue, oldest),
+                marks(queue),
+                shown(&queue.arguments),
+            ]
+        };
+        let head = [
+            "QUEUE",
+            "TOPIC",
+            "LEADER",
+            "READY",
+            "UNACKED",
+            "DELAYED",
+            "DEAD",
+            "CONSUMERS",
+            "OLDEST",
+            "KIND",
+            "ARGUMENTS",
+        ];
+        super::terminal::table(head, &queues.iter().map(row).collect::<Vec<_>>(), &["TOPIC", "ARGUMENTS", "KIND"])
+    })?;
+
+    let silent = queues.iter().filter(|queue| queue.stats.is_none()).count();
+    if silent > 0 {
+        let queues = counted(silent as u64, "queue");
+        warn(format!("no leader answers for {queues}, so the counts there are unknown; see `flotilla cluster health`"));
+    }
+    if queues.is_empty() {
+        absent::vhost(at.address, at.vhost).await;
+    }
+    Ok(())
+}
+
+/// Formats one of the queue leader's figures, if the leader answered.
+fn known(queue: &QueueReport, of: impl FnOnce(&QueueStats) -> String) -> String {
+    queue.stats.as_ref().map_or_else(|| UNKNOWN.to_owned(), of)
+}
+
+/// The age of the oldest unacknowledged delivery.
+fn oldest(stats: &QueueStats) -> String {
+    let age = |ms: u64| format!("{:#}", jiff::SignedDuration::from_secs((ms / 1_000).cast_signed()));
+    stats.counts.oldest_unacked_ms.map_or_else(|| "-".to_owned(), age)
+}
+
+fn messages(stats: &QueueStats) -> String {
+    let QueueCounts { ready, unacked, delayed, .. } = stats.counts;
+    format!("{ready} ready, {unacked} unacked, {delayed} delayed")
+}
+
+fn history(size: u64) -> String {
+    let advice = if size > 0 { "; `flotilla queue trim` frees them" } else { "" };
+    format!("{} of settled messages{advice}", bytes(size))
+}
+
+fn deaths(stats: &QueueStats) -> String {
+    let each = stats.dead.by_reason().map(|(reason, count)| format!("{count} {reason}")).join(", ");
+    format!("{each}; {} on their way to dead letters", stats.counts.dead_pending)
+}
+
+fn traffic(stats: &QueueStats) -> String {
+    let QueueTraffic { published, publish_rate, delivered, deliver_rate, redelivered } = stats.traffic;
+    format!(
+        "{published} published ({publish_rate:.1}/s), {delivered} delivered ({deliver_rate:.1}/s), {redelivered} of them again"
+    )
+}
+
+/// What the leader counts. Of a stream it knows no deliveries.
+fn contents(queue: &QueueReport) -> Vec<(&'static str, String)> {
+    if queue.kind == QueueKind::Stream {
+        let published =
+            |stats: &QueueStats| format!("{} published ({:.1}/s)", stats.traffic.published, stats.traffic.publish_rate);
+        let retained = |stats: &QueueStats| format!("{} retained", stats.counts.ready);
+        return vec![("messages", known(queue, retained)), ("traffic", known(queue, published))];
+    }
+    let mut rows = vec![
+        ("messages", known(queue, messages)),
+        ("history", queue.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
+        ("oldest unacked", known(queue, oldest)),
+        ("dead", known(queue, deaths)),
+        ("traffic", known(queue, traffic)),
+    ];
+    if let Some(hot) = &queue.hot_key {
+        rows.push(("hot key", format!("{} fills the look-ahead with {} messages", hot.key, hot.messages)));
+    }
+    rows
+}
+
+/// Narrows a list to one queue. An older node ignores the query and lists everything.
+fn query(vhost: &str, name: &str) -> String {
+    format!("vhost={}&queue={}", segment(vhost), segment(name))
+}
+
+async fn report(at: At<'_>, name: &str) -> anyhow::Result<QueueReport> {
+    let queues: Vec<QueueReport> = get(at.address, &format!("/v1/queues?{}", query(at.vhost, name))).await?.json()?;
+    let found = queues.into_iter().find(|queue| queue.vhost == at.vhost && queue.name == name);
+    found.ok_or_else(|| anyhow::anyhow!("there is no queue {name} in virtual host {}", at.vhost))
+}
+
+async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
+    let queue = report(at, name).await?;
+    let query = query(at.vhost, name);
+    let mut bindings: Vec<BindingReport> = get(at.address, &format!("/v1/bindings?{query}")).await?.json()?;
+    let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
+    bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
+    print(at.format, &json!({ "queue": queue, "bindings": bindings }), |_| {
+        let mut fields = vec![
+            ("queue", queue.name.clone()),
+            ("topic", queue.topic.clone()),
+            ("group", queue.group.to_string()),
+            ("leader", leader(&queue)),
+        ];
+        fields.extend(contents(&queue));
+        fields.extend([
+            ("consumers", known(&queue, |stats| stats.counts.consumers.to_string())),
+            ("kind", marks(&queue)),
+            ("arguments", shown(&queue.arguments)),
+            ("policy", policy(&queue)),
+        ]);
+        if queue.kind == QueueKind::StreamInNameOnly {
+            fields.push(("note", STREAM_IN_NAME_ONLY.to_owned()));
+        }
+
+        let head = pairs(&fields);
+        let row = |binding: &BindingReport| [binding.source.clone(), binding.key.clone(), shown(&binding.arguments)];
+        let rows: Vec<_> = bindings.iter().map(row).collect();
+        format!("{head}\n{}", table(["EXCHANGE", "KEY", "ARGUMENTS"], &rows))
+    })
+}

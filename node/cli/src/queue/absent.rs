@@ -1,0 +1,61 @@
+//! Warnings of names that do not exist, where a command succeeds all the same and a typing error would go unnoticed.
+//! Never fails a command: if a node does not answer, there is no warning.
+
+use node_core::queues::{BindingReport, DestinationKind, ExchangeReport, Scalar, Values, VhostReport};
+
+use crate::output::warn;
+use crate::{get, segment};
+
+/// The arguments and policy keys whose value names an exchange.
+const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchange", "alternate-exchange"];
+/// The most binding keys that a warning offers.
+const KEYS_SHOWN: usize = 5;
+
+/// For a list that is empty.
+pub async fn vhost(address: &str, name: &str) {
+    let Some(vhosts) = listed::<VhostReport>(address, "/v1/vhosts").await else { return };
+    if vhosts.iter().all(|vhost| vhost.name != name) {
+        warn(format!("there is no virtual host \"{name}\" (see `flotilla vhost ls`)"));
+    }
+}
+
+/// For the exchanges that `arguments` name. They may be declared later.
+pub async fn exchanges(address: &str, vhost: &str, arguments: &Values) {
+    for key in EXCHANGE_KEYS {
+        if let Some(Scalar::Text(name)) = arguments.get(key)
+            && !name.is_empty()
+            && let Some(exchanges) = listed::<ExchangeReport>(address, "/v1/exchanges").await
+            && !exchanges.iter().any(|exchange| exchange.vhost == vhost && exchange.name == *name)
+        {
+            warn(format!("{key}: there is no exchange \"{name}\" yet (see `flotilla exchange ls`)"));
+        }
+    }
+}
+
+/// The keys of the bindings that have the source and the destination of `wanted`.
+pub async fn binding_keys(address: &str, wanted: &BindingReport) -> Option<Vec<String>> {
+    let BindingReport { vhost, source, destination, destination_type, .. } = wanted;
+    let path = match destination_type {
+        DestinationKind::Queue => format!("/v1/bindings?vhost={}&queue={}", segment(vhost), segment(destination)),
+        DestinationKind::Exchange => "/v1/bindings".to_owned(),
+    };
+    let mut bindings = listed::<BindingReport>(address, &path).await?;
+    bindings.retain(|one| one.vhost == *vhost && one.source == *source);
+    bindings.retain(|one| one.destination == *destination && one.destination_type == *destination_type);
+    Some(bindings.into_iter().map(|binding| binding.key).collect())
+}
+
+/// For an unbind that has removed nothing. `keys` are those of [`binding_keys`].
+pub fn binding(wanted: &BindingReport, keys: &[String]) {
+    let BindingReport { source, destination, key, .. } = wanted;
+    let detail = match keys {
+        [] => String::new(),
+        _ if keys.contains(key) => format!(" with the key {key:?} and these arguments"),
+        _ => format!(" with the key {key:?}; other keys are {:?}", &keys[..keys.len().min(KEYS_SHOWN)]),
+    };
+    warn(format!("nothing was removed: there is no binding from {source} to {destination}{detail}"));
+}
+
+async fn listed<T: serde::de::DeserializeOwned>(address: &str, path: &str) -> Option<Vec<T>> {
+    get(address, path).await.ok()?.json().ok()
+}

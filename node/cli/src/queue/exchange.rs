@@ -1,0 +1,122 @@
+//! `flotilla exchange ...`: declares, binds, lists and deletes exchanges.
+
+use std::process::ExitCode;
+
+use clap::builder::PossibleValue;
+use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::queues::{ArgumentsOf, DestinationKind, ExchangeReport};
+use serde_json::json;
+
+use super::{At, Binding, absent, bind, features, remove, shown, unbind};
+use crate::output::{print, table};
+use crate::quantity::{argument, arguments};
+use crate::{Admin, Output, get, post};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    /// Virtual host
+    #[arg(long, global = true, default_value = DEFAULT_VHOST)]
+    vhost: String,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List exchanges
+    #[command(after_help = "Examples:\n  flotilla exchange ls")]
+    Ls,
+    /// Declare an exchange
+    #[command(after_help = "Examples:\n  flotilla exchange declare events --type topic -a alternate-exchange=rest")]
+    Declare {
+        /// Exchange name
+        name: String,
+        /// Exchange type
+        #[arg(long = "type", short = 't', default_value = "direct", value_parser = types())]
+        kind: String,
+        /// Not durable
+        #[arg(long)]
+        transient: bool,
+        /// Delete the exchange when its last binding is removed
+        #[arg(long)]
+        auto_delete: bool,
+        /// Clients cannot publish to the exchange directly
+        #[arg(long)]
+        internal: bool,
+        /// Arguments such as alternate-exchange=rest
+        #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
+        argument: Vec<(String, String)>,
+    },
+    /// Bind an exchange to an exchange
+    #[command(after_help = "Examples:\n  flotilla exchange bind events audit --key '#'")]
+    Bind(Binding),
+    /// Remove a binding
+    #[command(after_help = "Examples:\n  flotilla exchange unbind events audit --key '#'")]
+    Unbind(Binding),
+    /// Delete an exchange with its bindings
+    #[command(after_help = "Examples:\n  flotilla exchange delete events --if-unused")]
+    Delete {
+        /// Exchange name
+        name: String,
+        /// Delete only if the exchange has no bindings
+        #[arg(long)]
+        if_unused: bool,
+    },
+}
+
+fn types() -> [PossibleValue; 7] {
+    [
+        PossibleValue::new("direct").help("By the whole routing key"),
+        PossibleValue::new("topic").help("By patterns with * and #"),
+        PossibleValue::new("fanout").help("To every binding"),
+        PossibleValue::new("headers").help("By headers"),
+        PossibleValue::new("x-consistent-hash").help("To one binding, by a weighted hash"),
+        PossibleValue::new("x-modulus-hash").help("To one binding, by a plain hash"),
+        PossibleValue::new("x-delayed-message").help("As x-delayed-type says, after x-delay"),
+    ]
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
+    match options.verb {
+        Verb::Ls => ls(at).await?,
+        Verb::Declare { name, kind, transient, auto_delete, internal, argument } => {
+            let wanted = json!({
+                "vhost": at.vhost, "name": name, "type": kind, "durable": !transient, "auto_delete": auto_delete,
+                "internal": internal, "arguments": arguments(ArgumentsOf::Exchange, argument)?,
+            });
+            let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
+            print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;
+            absent::exchanges(at.address, at.vhost, &exchange.arguments).await;
+        }
+        Verb::Bind(binding) => bind(at, binding, DestinationKind::Exchange).await?,
+        Verb::Unbind(binding) => unbind(at, binding, DestinationKind::Exchange).await?,
+        Verb::Delete { name, if_unused } => {
+            remove(at, "exchanges", &name, if_unused).await?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn ls(at: At<'_>) -> anyhow::Result<()> {
+    let mut exchanges: Vec<ExchangeReport> = get(at.address, "/v1/exchanges").await?.json()?;
+    exchanges.retain(|exchange| exchange.vhost == at.vhost);
+    if exchanges.is_empty() {
+        absent::vhost(at.address, at.vhost).await;
+    }
+    print(at.format, &exchanges, |exchanges| {
+        let row = |exchange: &ExchangeReport| {
+            let marks = [("auto-delete", exchange.auto_delete), ("internal", exchange.internal)];
+            let kind = exchange.kind.clone();
+            let bindings = exchange.bindings.to_string();
+            [exchange.name.clone(), kind, features(exchange.durable, &marks), bindings, shown(&exchange.arguments)]
+        };
+        let rows: Vec<_> = exchanges.iter().map(row).collect();
+        table(["EXCHANGE", "TYPE", "KIND", "BINDINGS", "ARGUMENTS"], &rows)
+    })
+}

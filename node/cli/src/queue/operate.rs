@@ -1,0 +1,184 @@
+//! `flotilla queue peek|purge|trim|redrive|seek`: shows messages, or changes a queue and prints what has changed.
+
+use std::fmt::Write;
+
+use anyhow::anyhow;
+use clap::Args;
+use node_core::config::units::{SeekTo, Whence};
+use node_core::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
+use serde_json::json;
+
+use super::At;
+use crate::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
+use crate::whence::{hint, understood, whence};
+use crate::{get, post, segment};
+
+#[derive(Debug, Args)]
+pub struct Peek {
+    /// Queue name
+    name: String,
+    /// The first offset
+    #[arg(long, default_value_t = 0)]
+    from: i64,
+    /// Number of messages to show
+    #[arg(long, short = 'n', default_value_t = 10)]
+    limit: usize,
+    /// Show message bodies
+    #[arg(long)]
+    body: bool,
+    /// Do not escape control characters of bodies on a terminal; a pipe always gets them unchanged
+    #[arg(long, requires = "body")]
+    raw: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Redrive {
+    /// Queue that holds the dead letters
+    name: String,
+    /// Destination queue [default: each message's original queue]
+    #[arg(long)]
+    to: Option<String>,
+    /// Maximum number of messages to move
+    #[arg(long, default_value_t = 1_000)]
+    limit: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct Seek {
+    /// Queue name
+    name: String,
+    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+    to: Whence,
+}
+
+fn path(name: &str, verb: &str) -> String {
+    format!("/v1/queues/{}/{verb}", segment(name))
+}
+
+pub async fn peek(at: At<'_>, peek: Peek) -> anyhow::Result<()> {
+    let Peek { name, from, limit, body, raw } = peek;
+    let path = path(&name, "messages");
+    let vhost = segment(at.vhost);
+    let page = format!("{path}?vhost={vhost}&from={from}&limit={limit}&body={body}");
+    let messages: Vec<MessageReport> = get(at.address, &page).await?.json()?;
+    if body && at.format == Format::Table && !escapes_bodies(raw) {
+        return Ok(write(whole(&messages).as_bytes())?);
+    }
+    print(at.format, &messages, |messages| if body { whole(messages) } else { rows(messages) })
+}
+
+fn state(message: &MessageReport) -> &'static str {
+    match message.state {
+        PeekState::Ready => "ready",
+        PeekState::Unacked => "unacked",
+        PeekState::Delayed => "delayed",
+        PeekState::Dead => "dead",
+    }
+}
+
+fn properties(message: &MessageReport) -> String {
+    message.properties.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+fn rows(messages: &[MessageReport]) -> String {
+    let row = |message: &MessageReport| {
+        [
+            message.offset.to_string(),
+            state(message).to_owned(),
+            message.failures.to_string(),
+            time(message.published_ms),
+            message.exchange.clone(),
+            message.routing_key.clone(),
+            bytes(message.body_bytes as u64),
+            properties(message),
+        ]
+    };
+    let head = ["OFFSET", "STATE", "FAILURES", "PUBLISHED", "EXCHANGE", "KEY", "BODY", "PROPERTIES"];
+    table(head, &messages.iter().map(row).collect::<Vec<_>>())
+}
+
+/// Formats each message in full.
+fn whole(messages: &[MessageReport]) -> String {
+    messages.iter().fold(String::new(), |mut text, message| {
+        let encoding = message.body_encoding.as_deref().unwrap_or_default();
+        let body = message.body.as_deref().unwrap_or_default();
+        let offset = message.offset;
+        let size = bytes(message.body_bytes as u64);
+        let state = state(message);
+        let properties = escape::line(properties(message));
+        let _to_memory = writeln!(text, "--- {offset} {state}, {size}, {encoding}; {properties}\n{body}");
+        text
+    })
+}
+
+fn before_and_after(before: &QueueCounts, after: &QueueCounts) -> String {
+    let row = |name: &str, counts: &QueueCounts| {
+        let QueueCounts { ready, unacked, delayed, consumers, .. } = *counts;
+        [name.to_owned(), ready.to_string(), unacked.to_string(), delayed.to_string(), consumers.to_string()]
+    };
+    table(["", "READY", "UNACKED", "DELAYED", "CONSUMERS"], &[row("before", before), row("after", after)])
+}
+
+async fn change(at: At<'_>, path: &str, how: &serde_json::Value) -> anyhow::Result<QueueChange> {
+    let change: QueueChange = post(at.address, path, how).await?.json()?;
+    print(at.format, &change, |change| before_and_after(&change.before, &change.after))?;
+    Ok(change)
+}
+
+pub async fn purge(at: At<'_>, name: &str) -> anyhow::Result<()> {
+    change(at, &path(name, "purge"), &json!({ "vhost": at.vhost })).await?;
+    Ok(())
+}
+
+pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
+    let how = json!({ "vhost": at.vhost, "force": force });
+    let trimmed: Trimmed = post(at.address, &path(name, "trim"), &how).await?.json()?;
+    print(at.format, &trimmed, |trimmed| {
+        let freed = bytes(trimmed.history_bytes_before.saturating_sub(trimmed.history_bytes_after));
+        match trimmed.history_bytes_after {
+            0 => format!("freed {freed}\n"),
+            left => format!(
+                "freed {freed}; {} lie behind unsettled messages, and compaction frees them if they are half the log\n",
+                bytes(left)
+            ),
+        }
+    })
+}
+
+pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
+    let to = seek.to.in_queue().map_err(anyhow::Error::msg)?;
+    let changed = change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await;
+    let QueueChange { before, after, changed } = changed.map_err(|error| anyhow!("{error:#}{}", hint(seek.to)))?;
+    note(format!("moved {} to {}", seek.name, understood(seek.to)));
+
+    // Before the end, `changed` also counts the messages that are delivered again.
+    let skipped = if to == SeekTo::End { changed } else { changed.min(before.ready.saturating_sub(after.ready)) };
+    if skipped > 0 {
+        note(format!("skipped {}", counted(skipped, "message")));
+    }
+    Ok(())
+}
+
+/// Repeats the request until nothing is left to move, since one request works for only a few seconds.
+pub async fn redrive(at: At<'_>, redrive: Redrive) -> anyhow::Result<()> {
+    let path = path(&redrive.name, "redrive");
+    let mut all: Option<Redriven> = None;
+    loop {
+        let left = redrive.limit - all.as_ref().map_or(0, |all| all.moved);
+        let how = json!({ "vhost": at.vhost, "to": redrive.to, "limit": left });
+        let one: Redriven = post(at.address, &path, &how).await?.json()?;
+        let moved = all.as_ref().map_or(0, |all| all.moved) + one.moved;
+        let is_over = one.moved == 0 || !one.stayed.is_empty() || moved >= redrive.limit || one.after.ready == 0;
+        let before = all.map_or(one.before, |all| all.before);
+        all = Some(Redriven { before, moved, ..one });
+        if is_over {
+            break;
+        }
+    }
+    print(at.format, &all, |all| {
+        let Some(Redriven { before, after, moved, stayed }) = all else { return String::new() };
+        let stays = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n"));
+        format!("{moved} moved\n{}{}", stays.collect::<String>(), before_and_after(before, after))
+    })
+}

@@ -1,0 +1,100 @@
+//! `flotilla rebalance plan|apply|status`: balances replicas and leaders across nodes.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use node_admin::views::{Begun, LoadView, OperationView, PlanView, StayView};
+use serde_json::json;
+
+use super::operation;
+use super::output::{bytes, counted, print, table};
+use super::{Admin, Output, get, post};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show what would move, what would not and why, and each node's load before and after
+    #[command(after_help = "Examples:\n  flotilla rebalance plan")]
+    Plan {
+        /// Balance leaders only; no data is copied
+        #[arg(long)]
+        leaders: bool,
+    },
+    /// Compute a new plan and start it
+    #[command(after_help = "Examples:
+  flotilla rebalance apply --watch
+  flotilla rebalance apply --leaders")]
+    Apply {
+        /// Balance leaders only; no data is copied
+        #[arg(long)]
+        leaders: bool,
+        /// Only show the plan
+        #[arg(long)]
+        dry_run: bool,
+        /// Show progress until the rebalance ends
+        #[arg(long, short)]
+        watch: bool,
+    },
+    /// List running rebalances
+    #[command(after_help = "Examples:\n  flotilla rebalance status")]
+    Status,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Plan { leaders } | Verb::Apply { leaders, dry_run: true, .. } => {
+            let asked = json!({ "leaders_only": leaders });
+            let plan: PlanView = post(address, "/v1/rebalance/plan", &asked).await?.json()?;
+            print(format, &plan, show)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Apply { leaders, dry_run: false, watch } => {
+            let asked = json!({ "leaders_only": leaders });
+            let begun: Begun = post(address, "/v1/rebalance", &asked).await?.json()?;
+            operation::begun(address, &begun, watch, format).await
+        }
+        Verb::Status => {
+            let all: Vec<OperationView> = get(address, "/v1/operations").await?.json()?;
+            let open = |one: &&OperationView| one.kind == "rebalance" && !one.is_over();
+            let open: Vec<OperationView> = all.iter().filter(open).cloned().collect();
+            print(format, &open, |open| match open.is_empty() {
+                true => "no rebalance goes on\n".to_owned(),
+                false => operation::show(open),
+            })?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn show(plan: &PlanView) -> String {
+    let load = |load: &LoadView| {
+        [
+            load.node.to_string(),
+            format!("{} -> {}", load.replicas, load.replicas_after),
+            format!("{} -> {}", load.leaders, load.leaders_after),
+            format!("{} -> {}", bytes(load.bytes), bytes(load.bytes_after)),
+        ]
+    };
+    let mut text = table(["NODE", "REPLICAS", "LEADERS", "BYTES"], &plan.nodes.iter().map(load).collect::<Vec<_>>());
+    text += &format!("\n{}, {} to copy\n", counted(plan.moves.len() as u64, "move"), bytes(plan.bytes));
+    if !plan.moves.is_empty() {
+        text += &operation::moves(&plan.moves);
+    }
+    if !plan.stays.is_empty() {
+        let stay = |stay: &StayView| [format!("{}-{}", stay.topic, stay.partition), stay.why.clone()];
+        text += "\n";
+        text += &table(["STAYS", "WHY"], &plan.stays.iter().map(stay).collect::<Vec<_>>());
+    }
+    text
+}

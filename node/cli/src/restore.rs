@@ -1,0 +1,216 @@
+//! `flotilla restore`: verifies a backup, and writes the data folders of a new cluster from it, or one `topic`.
+//! Invariants: no data is overwritten; a store gets its place only when it is complete.
+
+mod topic;
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::{Args, value_parser};
+use model::{GroupId, NodeId, limits};
+use node_core::backup::{Expired, Folder, Manifest, NewCluster, Shape};
+use node_core::cluster::random_topic_id;
+use node_core::config::Storage;
+use node_core::seams::files::Files;
+use node_core::seams::{Clock, EngineFactory, Rocks, SystemClock};
+use rustix::fs::Mode;
+use serde_json::json;
+
+use super::{Bootstrap, Output, output, terminal};
+
+/// What expires within this time counts as expired, since the new cluster takes a while to start.
+const SOON_MS: i64 = 3_600_000;
+const PARTIAL_WARNING: &str = "the backup is partial, and a partition that is missing starts empty. Reset the groups \
+    that read such a partition (`flotilla group reset`), or they may skip its new records";
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// The folder of the backup
+    backup: PathBuf,
+    /// Where to put the data folders node-1, node-2 and so on
+    #[arg(required_unless_present_any = ["dry_run", "topic"])]
+    into: Option<PathBuf>,
+    /// Bring only this topic's records into the running cluster at --bootstrap, as a new topic
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
+    pub topic: Option<String>,
+    /// Name of the new topic, which must be free [default: as in the backup]
+    #[arg(long = "as", value_name = "NAME", requires = "topic")]
+    #[arg(conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
+    new_name: Option<String>,
+    /// Number of nodes in the new cluster [default: as in the backup]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=limits::NODES_MAX as i64))]
+    nodes: Option<u32>,
+    /// Write only this node's folder; give all machines the same --cluster-id
+    #[arg(long, requires = "cluster_id")]
+    node_id: Option<u32>,
+    /// Id of the new cluster, never used before [default: random]
+    #[arg(long)]
+    cluster_id: Option<String>,
+    /// Turn off retention by age, which would delete the records and committed offsets that have aged
+    #[arg(long)]
+    keep_expired: bool,
+    /// Let the new cluster require neither TLS nor logins, as `flotilla dev` needs it
+    #[arg(long)]
+    open: bool,
+    /// Only verify the backup, and say what retention would delete
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    if let Some(name) = &options.topic {
+        return topic::run(&options, name).await;
+    }
+
+    let cluster = plan(&options)?;
+    let nodes = cluster.image.nodes.len();
+    let wanted = cluster.image.nodes.keys().filter(|node| options.node_id.is_none_or(|only| only == node.0));
+    let wanted: Vec<NodeId> = wanted.copied().collect();
+    ensure!(!wanted.is_empty(), "--node-id must be from 1 to {nodes}");
+    let (cluster_id, time) = (&cluster.image.cluster_id, &cluster.manifest.time);
+    let left_out = &cluster.manifest.left_out;
+    let state = if left_out.is_empty() { "intact" } else { "intact but partial" };
+    let mut lines = vec![("backup", format!("{state}, {}, of {time}", output::bytes(cluster.manifest.bytes())))];
+    lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
+
+    let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+    let expired = cluster.expired(soon_ms)?;
+    let warnings = warnings(&cluster, &expired, soon_ms);
+    let mut report = json!({ "time": time, "nodes": nodes, "expired": expired, "left_out": left_out });
+    if options.keep_expired {
+        lines.push(("retention", "off: set retention.ms of the topics and offsets.retention.minutes again".to_owned()));
+    }
+
+    if let Some(into) = options.into.filter(|_| !options.dry_run) {
+        let folders: Vec<PathBuf> = wanted.iter().map(|node| into.join(format!("node-{node}"))).collect();
+        for folder in &folders {
+            Folder::check_empty(folder)?;
+        }
+        Files::raise();
+        // The store makes files of its own, and all hold messages.
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        lines.push(("new cluster", format!("{cluster_id}, {}", output::counted(nodes as u64, "node"))));
+        for (node, folder) in wanted.into_iter().zip(&folders) {
+            write(&cluster, node, folder).await.with_context(|| format!("{} was not written", folder.display()))?;
+            lines.push(("data folder", folder.display().to_string()));
+        }
+        Folder(into).sync()?;
+        report["cluster_id"] = json!(cluster_id);
+        report["folders"] = folders.iter().map(|folder| folder.display().to_string()).collect();
+    }
+    output::print(options.output.output, &report, |_| output::pairs(&lines))?;
+    for warning in warnings {
+        output::warn(warning);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Says what the new cluster deletes by itself until `soon_ms`, and how to keep it.
+fn warnings(cluster: &NewCluster, expired: &[Expired], soon_ms: i64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for Expired { topic, retention_ms, records, has_queue } in expired {
+        let records = output::counted(*records, "record");
+        let spared = if *has_queue { ", but no message that its queue has not settled" } else { "" };
+        warnings.push(format!("topic {topic} (retention.ms={retention_ms}) loses up to {records}{spared}"));
+    }
+
+    let taken_ms = cluster.manifest.time.parse().map_or(soon_ms, jiff::Timestamp::as_millisecond);
+    let minutes: i64 = cluster.image.broker_value("offsets.retention.minutes", None).parse().unwrap_or(i64::MAX);
+    if (soon_ms - taken_ms) / 60_000 >= minutes {
+        warnings.push(format!("groups without members lose their offsets (offsets.retention.minutes={minutes})"));
+    }
+
+    if !warnings.is_empty() {
+        warnings.push("retention deletes that at the start or within the hour; --keep-expired keeps it".to_owned());
+    }
+
+    let mut with_ttl = Vec::new();
+    for vhost in cluster.image.topology.vhosts.values() {
+        let queues = vhost.queues.values().filter(|queue| queue.spec.arguments.message_ttl_ms.is_some());
+        with_ttl.extend(queues.map(|queue| format!("queue {}", queue.name)));
+        let policies = vhost.policies.iter().filter(|(_, policy)| policy.definition.message_ttl_ms.is_some());
+        with_ttl.extend(policies.map(|(name, _)| format!("policy {name}")));
+    }
+    if !with_ttl.is_empty() {
+        warnings.push(format!("messages past their TTL expire even with --keep-expired: {}", with_ttl.join(", ")));
+    }
+
+    if !cluster.manifest.left_out.is_empty() {
+        warnings.push(PARTIAL_WARNING.to_owned());
+    }
+    warnings.extend(security_warnings(cluster).into_iter().map(str::to_owned));
+    warnings
+}
+
+fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
+    let security = cluster.image.security();
+    let mut warnings = Vec::new();
+    if cluster.manifest.lacks_security {
+        warnings.push("the backup was made without an administrator's login: the new cluster has no users and no CA");
+    }
+    if !security.users.is_empty() {
+        warnings.push("users and passwords return as they were at the backup, also those removed or changed since");
+    }
+    if security.switches.tls_required && security.authority.is_none() {
+        warnings.push("the new cluster requires TLS, so its nodes need tls.certificate; --open requires nothing");
+    }
+    if security.switches.requires_login() {
+        warnings.push("the new cluster requires logins, so its nodes need cluster.secret; --open requires nothing");
+    }
+    warnings
+}
+
+fn plan(options: &Options) -> anyhow::Result<NewCluster> {
+    let folder = Folder(options.backup.clone());
+    let manifest = folder.manifest()?;
+    let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_topic_id().to_string());
+    ensure!(
+        (1..=limits::NAME_BYTES_MAX).contains(&cluster_id.len()),
+        "--cluster-id needs 1 to {} bytes",
+        limits::NAME_BYTES_MAX
+    );
+    ensure!(cluster_id != manifest.cluster_id, "{cluster_id} is the id of the copied cluster: choose a new one");
+    verify(&folder, &manifest, |_| true)?;
+    let shape = Shape { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
+    Ok(NewCluster::plan(folder, manifest, shape)?)
+}
+
+/// Checks the files of the groups that are `wanted`.
+fn verify(folder: &Folder, manifest: &Manifest, wanted: impl Fn(GroupId) -> bool) -> anyhow::Result<()> {
+    let parts: Vec<_> = manifest.parts.iter().filter(|(group, _)| wanted(**group)).collect();
+    let bar = terminal::bytes_bar("verifying", parts.iter().map(|(_, part)| part.bytes).sum())?;
+    Ok(folder.verify(&parts, &|bytes| bar.inc(bytes))?)
+}
+
+async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Result<()> {
+    // A folder that exists may be the root of a volume, which no other folder can replace.
+    let exists = folder.exists();
+    let partial = if exists { folder.join("restore.partial") } else { folder.with_extension("partial") };
+    ensure!(!partial.exists(), "{} is left from an interrupted restore: delete it", partial.display());
+    Folder::create(&partial)?;
+
+    let bar = terminal::bytes_bar(&format!("node {node}"), cluster.bytes_of(node))?;
+    let filled = cluster.fill(node, Rocks.open(&partial, &Storage::default())?, &|bytes| bar.inc(bytes)).await;
+    let is_closed = Rocks::wait_closed(&partial);
+    filled?;
+    ensure!(is_closed, "the store does not close");
+    if !exists {
+        return Ok(fs::rename(partial, folder)?);
+    }
+
+    for entry in fs::read_dir(&partial)? {
+        let entry = entry?;
+        fs::rename(entry.path(), folder.join(entry.file_name()))?;
+    }
+    fs::remove_dir(partial)?;
+    // Only its owner can close the folder; the store inside is closed either way.
+    drop(fs::set_permissions(folder, Permissions::from_mode(0o700)));
+    Ok(Folder(folder.to_owned()).sync()?)
+}

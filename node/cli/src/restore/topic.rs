@@ -1,0 +1,320 @@
+//! `flotilla restore --topic`: produces the records of one topic in a backup to a new topic of a running cluster.
+//! Invariants: no existing topic is written to; each record is written once, to its partition, in its order; the new
+//! topic stamps and deletes nothing until all records are there.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use indicatif::ProgressBar;
+use model::GroupId;
+use model::controller::{ControllerMachine, Image, Topic};
+use node_core::backup::{Expired, Folder, LeftOut, Manifest};
+use node_core::seams::{Clock, SystemClock};
+use serde_json::json;
+use wire::compression::Compression;
+use wire::kafka::ErrorCode;
+use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
+
+use super::{Options, SOON_MS, verify};
+use crate::client::{Backoff, Client, ConfigChange, Error, PATIENCE, Producer, UNPACKED_BYTES_MAX};
+use crate::client_of;
+use crate::{output, terminal};
+
+/// The configs while the records arrive. The topic's own may be younger than its records, and refuse them.
+const WHILE_LOADING: [(&str, &str); 6] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("message.timestamp.type", "CreateTime"),
+    ("message.timestamp.before.max.ms", "9223372036854775807"),
+    ("message.timestamp.after.max.ms", "9223372036854775807"),
+];
+/// Raised only when a record needs it, since each cluster has its own ceiling for it.
+const SIZE_LIMIT: &str = "max.message.bytes";
+/// The keys that decide what is deleted. The topic keeps their values even where it had them from its cluster.
+const DELETING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+/// Records are batched anew, since a queue's log has a batch for each message.
+const BATCH_BYTES: usize = 512 << 10;
+/// The most that a record takes beyond its key, value and headers.
+const RECORD_FRAME_BYTES: usize = 36;
+
+/// A topic in a backup.
+struct Saved {
+    folder: Folder,
+    manifest: Manifest,
+    image: Arc<Image>,
+    topic: Arc<Topic>,
+}
+
+/// The topic to create.
+struct Target {
+    client: Client,
+    name: String,
+    partitions: i32,
+    /// -1 takes the cluster's default.
+    replication: i16,
+    configs: BTreeMap<String, String>,
+}
+
+pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
+    let saved = Saved::open(Folder(options.backup.clone()), name)?;
+    let target = Target::plan(options, &saved).await?;
+    verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
+
+    let mut expired = None;
+    if !options.keep_expired {
+        let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+        expired = saved.folder.expired(&saved.manifest, &saved.image, &saved.topic, soon_ms)?;
+    }
+    warn(&saved, &target, expired.as_ref());
+
+    let time = &saved.manifest.time;
+    let left_out = saved.left_out();
+    let mut lines = vec![("backup", format!("topic {name}, as it was at {time}"))];
+    lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
+    let mut report = json!({ "time": time, "topic": target.name, "partitions": target.partitions,
+        "configs": target.configs, "expired": expired.as_slice(), "left_out": left_out });
+    if !options.dry_run {
+        let records = target.restore(&saved).await?;
+        let partitions = output::counted(saved.topic.partitions.len() as u64, "partition");
+        lines.push(("new topic", format!("{}, {} in {partitions}", target.name, output::counted(records, "record"))));
+        report["records"] = json!(records);
+    }
+    if options.keep_expired {
+        lines.push(("retention", "off: set retention.ms of the topic again".to_owned()));
+    }
+    output::print(options.output.output, &report, |_| output::pairs(&lines))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Says before the first record what will differ from the topic in the backup.
+fn warn(saved: &Saved, target: &Target, expired: Option<&Expired>) {
+    if let Some(Expired { retention_ms, records, .. }) = expired {
+        output::warn(format!(
+            "topic {} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
+             --keep-expired keeps them",
+            target.name,
+            output::counted(*records, "record")
+        ));
+    }
+    if let Some(queue) = saved.image.queue_of_topic(saved.topic.id) {
+        output::warn(format!(
+            "the topic held queue {}; its messages return as records, settled ones too, but not the queue",
+            queue.name
+        ));
+    }
+    if target.replication == -1 {
+        output::warn("the cluster has too few nodes for the topic's replicas, so it gets the default number");
+    }
+}
+
+impl Saved {
+    fn open(folder: Folder, name: &str) -> anyhow::Result<Self> {
+        let manifest = folder.manifest()?;
+        verify(&folder, &manifest, |group| group == GroupId::CONTROLLER)?;
+        let image = ControllerMachine::restore(folder.controller()?.1).image();
+
+        let Some(topic) = image.topic(name).cloned() else {
+            let queue = image.topology.vhosts.values().find_map(|vhost| vhost.queue(name));
+            match queue.and_then(|queue| image.topic_by_id(queue.topic)) {
+                Some(topic) => bail!("the backup has no topic {name}; the queue of that name is in {}", topic.name),
+                None => bail!("the backup has no topic {name}; its manifest.json names all partitions"),
+            }
+        };
+        ensure!(!topic.is_internal(), "topic {name} is internal, and returns only with the whole cluster");
+
+        let saved = Self { folder, manifest, image, topic };
+        let is_deleted = saved.manifest.deleted.iter().any(|group| saved.has(*group));
+        ensure!(!is_deleted, "topic {name} was deleted while the backup was made: use an earlier backup");
+        if !saved.manifest.parts.keys().any(|group| saved.has(*group)) {
+            match saved.left_out().values().next() {
+                Some(part) => bail!("the backup is partial, and lacks {part}"),
+                None => bail!("the backup has no records of {name}: it was just created, or held an exclusive queue"),
+            }
+        }
+        Ok(saved)
+    }
+
+    /// Whether `group` is a partition of the topic.
+    fn has(&self, group: GroupId) -> bool {
+        self.image.partition_of_group(group).is_some_and(|(topic, _)| topic.id == self.topic.id)
+    }
+
+    fn left_out(&self) -> BTreeMap<&GroupId, &LeftOut> {
+        self.manifest.left_out.iter().filter(|(group, _)| self.has(**group)).collect()
+    }
+}
+
+impl Target {
+    /// Asks the cluster whether it would create the topic, and changes nothing.
+    async fn plan(options: &Options, saved: &Saved) -> anyhow::Result<Self> {
+        let Saved { image, topic, .. } = saved;
+        let replicas = topic.partitions.iter().map(|partition| partition.wanted().count()).max().unwrap_or(1);
+        let mut target = Self {
+            client: client_of(&options.bootstrap.bootstrap),
+            name: options.new_name.clone().unwrap_or_else(|| topic.name.clone()),
+            partitions: topic.partitions.len().try_into()?,
+            replication: replicas.try_into()?,
+            configs: topic.configs.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
+        };
+
+        let mut preview = target.preview().await;
+        if let Err(Error::Code { code: ErrorCode::InvalidReplicationFactor, .. }) = preview {
+            target.replication = -1;
+            preview = target.preview().await;
+        }
+        let values = preview.map_err(|error| target.not_created(error))?;
+
+        for key in DELETING {
+            let before = image.topic_value(topic, key, None);
+            if values.get(key).is_none_or(|value| value != before) {
+                target.configs.insert(key.to_owned(), before.to_owned());
+            }
+        }
+        if options.keep_expired && image.cleans_up_by("delete", topic, None) {
+            target.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+        }
+        Ok(target)
+    }
+
+    async fn preview(&self) -> Result<BTreeMap<String, String>, Error> {
+        let configs = Vec::from_iter(self.configs.clone());
+        self.client.preview_topic(&self.name, self.partitions, self.replication, &configs).await
+    }
+
+    fn not_created(&self, error: Error) -> anyhow::Error {
+        let name = &self.name;
+        match error {
+            Error::Code { code: ErrorCode::TopicAlreadyExists, .. } => anyhow!(
+                "topic {name} exists, and a restore writes only to a new topic: choose a free name with --as NAME, \
+                 or delete what an interrupted restore has left with `flotilla topic rm {name}`"
+            ),
+            error => anyhow!(error).context(format!("topic {name} cannot be created")),
+        }
+    }
+
+    /// Creates and fills the topic, and returns the number of its records.
+    async fn restore(&self, saved: &Saved) -> anyhow::Result<u64> {
+        let name = &self.name;
+        let mut configs = self.configs.clone();
+        configs.extend(WHILE_LOADING.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let configs = Vec::from_iter(configs);
+        let created = self.client.create_topic(name, self.partitions, self.replication, &configs).await;
+        created.map_err(|error| self.not_created(error))?;
+
+        let filled = tokio::select! {
+            filled = self.fill(saved) => filled,
+            _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
+        };
+        filled.with_context(|| format!("topic {name} is incomplete; run `flotilla topic rm {name}` and try again"))
+    }
+
+    async fn fill(&self, saved: &Saved) -> anyhow::Result<u64> {
+        let parts = || saved.manifest.parts.iter().filter(|(group, _)| saved.has(**group));
+        let mut loader = Loader {
+            producer: Producer::new(self.client.clone(), 2 * PATIENCE).await?,
+            target: self,
+            batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
+            bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
+        };
+
+        let mut records = 0;
+        for (index, partition) in (0..).zip(&saved.topic.partitions) {
+            if saved.manifest.parts.contains_key(&partition.group) {
+                let loaded = loader.partition(&saved.folder, partition.group, index).await;
+                records += loaded.with_context(|| format!("partition {index}"))?;
+            }
+        }
+        self.set_own_configs().await?;
+        Ok(records)
+    }
+
+    async fn set_own_configs(&self) -> Result<(), Error> {
+        let keys = WHILE_LOADING.iter().map(|(key, _)| *key).chain([SIZE_LIMIT]);
+        let change = |key: &str| match self.configs.get(key) {
+            Some(value) => ConfigChange::Set(key.to_owned(), value.clone()),
+            None => ConfigChange::Unset(key.to_owned()),
+        };
+        self.alter(&Vec::from_iter(keys.map(change))).await
+    }
+
+    async fn alter(&self, changes: &[ConfigChange]) -> Result<(), Error> {
+        let mut backoff = Backoff::new(PATIENCE);
+        loop {
+            match self.client.alter_topic(&self.name, changes).await {
+                Err(error) if error.is_retriable() => backoff.pause(error).await?,
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+/// Produces records under a producer id of its own: the ids and sequences in the backup mean nothing to a new topic.
+struct Loader<'a> {
+    producer: Producer,
+    target: &'a Target,
+    batch_bytes_max: usize,
+    bar: ProgressBar,
+}
+
+impl Loader<'_> {
+    /// Copies the records of `group` to the partition `index`, and returns their number.
+    async fn partition(&mut self, folder: &Folder, group: GroupId, index: i32) -> anyhow::Result<u64> {
+        let mut replay = folder.replay(group)?;
+        let mut records = 0;
+        let mut open = BatchBuilder::new(Compression::None);
+        while let Some(mut live) = replay.next_batch()? {
+            self.bar.inc(live.bytes.len() as u64);
+            let batch = Batch::take(&mut live.bytes)?;
+            for record in batch.records(UNPACKED_BYTES_MAX)? {
+                let record = record?;
+                let offset = live.base_offset + record.offset.wrapping_sub(batch.header().base_offset);
+                if !replay.has(offset) {
+                    continue;
+                }
+
+                let is_full = HEADER_BYTES + open.uncompressed_bytes() + bytes_of(&record) > self.batch_bytes_max;
+                if is_full || open.is_empty() {
+                    let full = std::mem::replace(&mut open, BatchBuilder::new(batch.header().compression()?));
+                    self.send(index, full).await?;
+                }
+                push(&mut open, record);
+                records += 1;
+            }
+        }
+        self.send(index, open).await?;
+        Ok(records)
+    }
+
+    async fn send(&mut self, index: i32, batch: BatchBuilder) -> Result<(), Error> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+
+        let mut backoff = Backoff::new(PATIENCE);
+        loop {
+            match self.producer.send(&self.target.name, index, batch.clone()).await {
+                Err(error @ Error::Code { code: ErrorCode::MessageTooLarge, .. }) => {
+                    let bytes = batch.clone().build()?.len();
+                    self.target.alter(&[ConfigChange::Set(SIZE_LIMIT.to_owned(), bytes.to_string())]).await?;
+                    // The partition's leader may learn of the change a little later.
+                    backoff.pause(error).await?;
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+}
+
+fn bytes_of(record: &Record) -> usize {
+    let key_and_value: usize = record.key.iter().chain(&record.value).map(|bytes| bytes.len()).sum();
+    RECORD_FRAME_BYTES + key_and_value + record.headers.bytes()
+}
+
+fn push(batch: &mut BatchBuilder, record: Record) {
+    let headers: Vec<_> = record.headers.collect();
+    let headers: Vec<_> = headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
+    batch.push_with_headers(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+}

@@ -1,0 +1,148 @@
+//! `flotilla tls ...` and `flotilla login ...`: the cluster's CA, and the two switches that close its doors.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use node_admin::{Changed, SecurityReport};
+use serde_json::json;
+
+use super::output::{self, Format, list, pairs, print, warn};
+use super::{Admin, Output, get, http, post};
+
+#[derive(Debug, Args)]
+pub struct TlsOptions {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: TlsVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum TlsVerb {
+    /// Make the cluster's CA; every port for clients then takes TLS beside plain text
+    #[command(after_help = "Examples:\n  flotilla tls init")]
+    Init,
+    /// Print the certificate of the CA, which clients must trust
+    #[command(after_help = "Examples:\n  flotilla tls ca > ca.pem")]
+    Ca,
+    /// Refuse clients without TLS; first lists those that would be refused
+    #[command(after_help = "Examples:\n  flotilla tls require\n  flotilla tls require --off")]
+    Require(Requirement),
+    /// Add a second CA; run again, switch to it
+    #[command(after_help = "Examples:\n  flotilla tls rotate")]
+    Rotate,
+    /// Show the CA, and what the cluster requires
+    #[command(after_help = "Examples:\n  flotilla tls status")]
+    Status,
+}
+
+#[derive(Debug, Args)]
+pub struct LoginOptions {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: LoginVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum LoginVerb {
+    /// Refuse clients without a user of the cluster; first lists those that would be refused
+    #[command(after_help = "Examples:\n  flotilla login require\n  flotilla login require --off")]
+    Require(Requirement),
+    /// Show what the cluster requires
+    #[command(after_help = "Examples:\n  flotilla login status")]
+    Status,
+}
+
+#[derive(Debug, Args)]
+struct Requirement {
+    /// Require it no longer
+    #[arg(long, conflicts_with_all = ["force", "dry_run"])]
+    off: bool,
+    /// Require it although clients would be refused
+    #[arg(long)]
+    force: bool,
+    /// Only list the clients that would be refused
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub async fn tls(options: TlsOptions) -> anyhow::Result<ExitCode> {
+    let address = &*options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        TlsVerb::Init => {
+            let changed = post(address, "/v1/tls/init", &json!({})).await?.json()?;
+            say(format, &changed, "the cluster has a CA: give clients what `flotilla tls ca` prints")?;
+        }
+        TlsVerb::Ca => {
+            let pem = http::download(address, "/v1/tls/ca").await?.unwrap_or_default();
+            output::write(&pem)?;
+        }
+        TlsVerb::Require(wanted) => require(address, format, "tls", "TLS", &wanted).await?,
+        TlsVerb::Rotate => {
+            let before: SecurityReport = get(address, "/v1/security").await?.json()?;
+            let changed = post(address, "/v1/tls/rotate", &json!({})).await?.json()?;
+            let words = match before.next_ca {
+                None => "`flotilla tls ca` prints two CAs. Once all clients trust both, run this again",
+                Some(_) => "the new CA signs the nodes' certificates, and clients may forget the old one",
+            };
+            say(format, &changed, words)?;
+        }
+        TlsVerb::Status => status(address, format).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub async fn login(options: LoginOptions) -> anyhow::Result<ExitCode> {
+    let address = &*options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        LoginVerb::Require(wanted) => require(address, format, "login", "a login", &wanted).await?,
+        LoginVerb::Status => status(address, format).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn require(address: &str, format: Format, switch: &str, what: &str, wanted: &Requirement) -> anyhow::Result<()> {
+    let body = json!({ "required": !wanted.off, "force": wanted.force, "dry_run": wanted.dry_run });
+    let changed = post(address, &format!("/v1/{switch}/require"), &body).await?.json()?;
+    let words = match wanted {
+        Requirement { dry_run: true, .. } => format!("requiring {what} would refuse nobody"),
+        Requirement { off: true, .. } => format!("{what} is not required"),
+        _ => format!("{what} is required; `flotilla {switch} require --off` undoes that"),
+    };
+    say(format, &changed, &words)
+}
+
+async fn status(address: &str, format: Format) -> anyhow::Result<()> {
+    let report: SecurityReport = get(address, "/v1/security").await?.json()?;
+    print(format, &report, |report| {
+        let required = |is_required| if is_required { "required" } else { "not required" }.to_owned();
+        let mut lines = vec![
+            ("TLS", required(report.tls_required)),
+            ("login", required(report.login_required)),
+            ("rules", report.authorization.word().to_owned()),
+            ("users", report.users.to_string()),
+            ("CA", report.ca.clone().unwrap_or_else(|| "none".to_owned())),
+        ];
+        lines.extend(report.next_ca.clone().map(|next| ("next CA", next)));
+        pairs(&lines)
+    })
+}
+
+pub fn say(format: Format, changed: &Changed, words: &str) -> anyhow::Result<()> {
+    print(format, changed, |_| format!("{words}\n"))?;
+    warn_of_lagging(changed);
+    Ok(())
+}
+
+pub fn warn_of_lagging(changed: &Changed) {
+    if !changed.lagging.is_empty() {
+        warn(format!("these nodes go by what held before, until they have caught up: {}", list(&changed.lagging)));
+    }
+}

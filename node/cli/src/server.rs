@@ -1,0 +1,206 @@
+//! `flotilla server`: one node in this process until SIGTERM, SIGINT or the end of its parent.
+//! Owns the real seams and the runtime; everything else is `node::run`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use node_core::config::keys::PREFIX;
+use node_core::config::load::{Loaded, Sources, load};
+use node_core::config::settings::Settings;
+use node_core::config::units::Raw;
+use node_core::config::{Config, Extras, Limits};
+use node_core::seams::files::Files;
+use node_core::seams::{Rocks, Seams, Stop};
+use node_core::{Doors, Error, Node, telemetry};
+use tokio::io::AsyncReadExt;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::{check, credentials, output};
+
+/// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
+pub(super) const FOLDER_REFUSED: u8 = 78;
+
+/// Flags of the server; every setting can also be given by file, by `FLOTILLA__SECTION__KEY` and by `--set`.
+#[derive(Debug, Default, Args)]
+pub struct Options {
+    /// Configuration file (TOML)
+    #[arg(long, short = 'c')]
+    config: Option<PathBuf>,
+    /// Node id, 1 or more, unique in the cluster
+    #[arg(long)]
+    node_id: Option<String>,
+    /// Data folder
+    #[arg(long)]
+    data: Option<String>,
+    #[command(flatten)]
+    listeners: Listeners,
+    /// Peer addresses for finding the cluster, comma-separated
+    #[arg(long)]
+    seeds: Option<String>,
+    /// Number of nodes that form a new cluster
+    #[arg(long, value_name = "N")]
+    bootstrap_expect: Option<String>,
+    /// Allow public addresses although clients are not authenticated
+    #[arg(long)]
+    insecure: bool,
+    /// human or json
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<String>,
+    /// Any other setting
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Print the effective configuration with the source of each value, and exit
+    #[arg(long)]
+    print_config: bool,
+    /// Stop when standard input ends: the parent holds the other end
+    #[arg(long, hide = true)]
+    parent_pipe: bool,
+}
+
+#[derive(Debug, Default, Args)]
+struct Listeners {
+    /// Kafka listener
+    #[arg(long, value_name = "ADDR")]
+    kafka: Option<String>,
+    /// Listener for the other nodes
+    #[arg(long, value_name = "ADDR")]
+    peer: Option<String>,
+    /// HTTP listener
+    #[arg(long, value_name = "ADDR")]
+    admin: Option<String>,
+    /// AMQP listener; an empty value disables it
+    #[arg(long, value_name = "ADDR")]
+    amqp: Option<String>,
+    /// Redis listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    redis: Option<String>,
+    /// NATS listener; there is none unless it is set
+    #[arg(long, value_name = "ADDR")]
+    nats: Option<String>,
+}
+
+impl Options {
+    fn sources(&self) -> anyhow::Result<Sources> {
+        let file = self.config.as_deref().map(check::read).transpose()?;
+        let insecure = self.insecure.then(|| "true".to_owned());
+        let flags = [
+            ("--node-id", "node_id", &self.node_id),
+            ("--data", "data", &self.data),
+            ("--kafka", "listeners.kafka", &self.listeners.kafka),
+            ("--peer", "listeners.peer", &self.listeners.peer),
+            ("--admin", "listeners.admin", &self.listeners.admin),
+            ("--amqp", "listeners.amqp", &self.listeners.amqp),
+            ("--redis", "listeners.redis", &self.listeners.redis),
+            ("--nats", "listeners.nats", &self.listeners.nats),
+            ("--seeds", "seeds", &self.seeds),
+            ("--bootstrap-expect", "bootstrap_expect", &self.bootstrap_expect),
+            ("--log-format", "log.format", &self.log_format),
+            ("--insecure", "insecure", &insecure),
+        ];
+        let given = flags.into_iter().filter_map(|(flag, key, value)| {
+            value.as_ref().map(|value| (flag.to_owned(), key, Raw::Text(value.clone())))
+        });
+        Ok(Sources { file, variables: variables()?, flags: given.collect(), assignments: self.set.clone() })
+    }
+}
+
+/// The variables of the environment that are Unicode. Those of other programs need not be.
+fn variables() -> anyhow::Result<Vec<(String, String)>> {
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        match value.into_string() {
+            Ok(value) => variables.push((name, value)),
+            Err(_) => anyhow::ensure!(!name.starts_with(PREFIX), "the value of ${name} is not UTF-8"),
+        }
+    }
+    Ok(variables)
+}
+
+/// Loads the configuration, then runs the node until it is stopped.
+pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
+    let loaded: Loaded = load(&options.sources()?)?;
+    if options.print_config {
+        output::write(loaded.print().as_bytes())?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let warnings = loaded.warnings();
+    let mut settings = loaded.settings;
+    settings.read_secret_files()?;
+    let Settings { mut node, security, redis, nats, log_format, log_level, workers, .. } = settings;
+    telemetry::start(log_format, &log_level);
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    leave_files_to_the_store(&mut node.limits);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
+    let data = node.data.clone();
+    let result = runtime.block_on(async {
+        let (stopper, stop) = Stop::channel();
+        let watch = tokio::spawn(async move {
+            let reason = stop_reason(options.parent_pipe).await;
+            tracing::info!(reason, "stopping");
+            stopper.stop();
+        });
+        let result = Box::pin(serve(node, Extras { security, redis, nats }, doors, &stop)).await;
+        watch.abort();
+        result
+    });
+    runtime.shutdown_background();
+    // After these errors the store was never opened here: another process holds its lock.
+    let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
+    if !never_opened && !Rocks::wait_closed(&data) {
+        tracing::warn!("the store is still open at the end of the process");
+    }
+    if let Err(Error::Storage(storage::Error::Condemned(why))) = &result {
+        eprintln!("error: {why}");
+        return Ok(ExitCode::from(FOLDER_REFUSED));
+    }
+    result?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop) -> Result<(), Error> {
+    let data = config.data.clone();
+    let node = Node::start(config, extras, Seams::real(), doors).await?;
+    // The node holds the folder's lock, so the file is no other process's.
+    if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
+        tracing::warn!(%error, "admin.token cannot be written, so this node's token is not known to any command");
+    }
+    node.run_until(stop.stopped()).await
+}
+
+/// Lowers the connection limit so that the store keeps enough file descriptors.
+fn leave_files_to_the_store(limits: &mut Limits) {
+    let files = Files::raise();
+    let for_clients = usize::try_from(files.for_clients()).unwrap_or(usize::MAX);
+    if for_clients < limits.connections_max {
+        tracing::warn!(
+            open_files = files.count(),
+            "{for_clients} clients may connect, not limits.connections_max ({}): raise the limit of open files (`ulimit -Hn`) for more",
+            limits.connections_max
+        );
+        limits.connections_max = for_clients;
+    }
+}
+
+/// Waits for a reason to stop.
+async fn stop_reason(parent_pipe: bool) -> &'static str {
+    let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
+        return "signals cannot be watched";
+    };
+    tokio::select! {
+        _ = terminate.recv() => "SIGTERM",
+        _ = interrupt.recv() => "SIGINT",
+        () = parent_gone(), if parent_pipe => "the parent ended",
+    }
+}
+
+/// Ends when standard input does.
+async fn parent_gone() {
+    let mut stdin = tokio::io::stdin();
+    let mut buffer = [0; 64];
+    while stdin.read(&mut buffer).await.is_ok_and(|count| count > 0) {}
+}

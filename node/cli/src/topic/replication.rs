@@ -1,0 +1,120 @@
+//! `flotilla topic alter --replication N` and `raise-replicas`: plan from the cluster's metadata, and ask as Kafka's
+//! reassignment tool does. The partitions' leaders carry the change out, whether or not the command waits.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use model::balance::{Carrier, Fleet, Move, Piece, plan_replication};
+use model::{NodeId, PartitionIndex};
+use node_core::cluster::{RAISE_REPLICAS, two_replicas_warning};
+use wire::kafka::messages::MetadataResponse;
+
+use crate::client::Client;
+use crate::output::counted;
+
+const POLL: Duration = Duration::from_millis(200);
+
+/// Changes the replication factor of `topic` to `replicas`.
+pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
+    client.partitions(topic, false).await?;
+    ensure!(client.reassigning(topic).await? == 0, "replicas of {topic} are moving: try again when they have arrived");
+    let moves = plan(&current_fleet(client).await?, topic, replicas)?;
+    if replicas == 2 {
+        warn(topic);
+    }
+    if moves.is_empty() {
+        return Ok(());
+    }
+    client.reassign(topic, &moves).await?;
+    eprintln!("changing {} to {}", counted(moves.len() as u64, "partition"), counted(replicas.into(), "replica"));
+    if wait {
+        return arrival(client, topic).await;
+    }
+    eprintln!("this goes on in the background: flotilla topic describe {topic}");
+    Ok(())
+}
+
+/// Adds a replica to every partition that has two, and returns the names of their topics.
+pub async fn raise_all(client: &Client, wait: bool) -> anyhow::Result<Vec<String>> {
+    let mut fleet = current_fleet(client).await?;
+    let with_two = fleet.pieces.iter().filter(|piece| piece.replicas.len() == 2);
+    let topics: BTreeSet<String> = with_two.map(|piece| piece.topic.clone()).collect();
+
+    for topic in &topics {
+        let mut moves = plan(&fleet, topic, 3)?;
+        moves.retain(|one| one.from.len() == 2);
+        client.reassign(topic, &moves).await?;
+
+        // The plan of the next topic counts these replicas into the loads of their nodes.
+        for piece in fleet.pieces.iter_mut().filter(|piece| piece.topic == *topic) {
+            if let Some(one) = moves.iter().find(|one| one.index == piece.index) {
+                piece.replicas.clone_from(&one.to);
+            }
+        }
+    }
+
+    if wait {
+        for topic in &topics {
+            arrival(client, topic).await?;
+        }
+    } else if !topics.is_empty() {
+        eprintln!("this goes on in the background: flotilla operation ls");
+    }
+    Ok(Vec::from_iter(topics))
+}
+
+/// Warns if a new topic got two replicas, which may be the cluster's default.
+pub async fn warn_of_two(client: &Client, topic: &str) {
+    let Ok(metadata) = client.metadata(Some(&[topic]), false).await else { return };
+    if fleet(&metadata).pieces.iter().any(|piece| piece.replicas.len() == 2) {
+        warn(topic);
+    }
+}
+
+fn warn(topic: &str) {
+    eprintln!("warning: {}. {RAISE_REPLICAS}", two_replicas_warning(&[topic.to_owned()]));
+}
+
+fn plan(fleet: &Fleet, topic: &str, replicas: u16) -> anyhow::Result<Vec<Move>> {
+    plan_replication(fleet, topic, replicas.into()).with_context(|| {
+        let nodes = fleet.nodes.values().filter(|node| node.takes).count();
+        format!("{replicas} replicas need {replicas} nodes, and the cluster has {nodes} up and not decommissioned")
+    })
+}
+
+async fn arrival(client: &Client, topic: &str) -> anyhow::Result<()> {
+    while client.reassigning(topic).await? > 0 {
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+async fn current_fleet(client: &Client) -> anyhow::Result<Fleet> {
+    let mut fleet = fleet(&client.metadata(None, false).await?);
+    for (id, node) in &mut fleet.nodes {
+        // Where a node does not answer, the controller decides.
+        node.takes = client.takes_replicas(id.0.cast_signed()).await.unwrap_or(true);
+    }
+    Ok(fleet)
+}
+
+/// Metadata names the living nodes, and no sizes: every replica weighs the same.
+fn fleet(metadata: &MetadataResponse) -> Fleet {
+    let node = |id: &i32| NodeId(id.unsigned_abs());
+    let nodes = metadata.brokers.iter().map(|broker| {
+        let rack = broker.rack.as_ref().map(ToString::to_string);
+        (node(&broker.node_id), Carrier { rack, takes: true, leaves: false, leads: true })
+    });
+    let pieces = metadata.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(move |partition| Piece {
+            topic: topic.name.as_ref().map(ToString::to_string).unwrap_or_default(),
+            index: PartitionIndex(partition.partition_index),
+            bytes: 0,
+            replicas: partition.replica_nodes.iter().map(node).collect(),
+            well: partition.isr_nodes.iter().map(node).collect(),
+            is_changing: false,
+        })
+    });
+    Fleet { nodes: nodes.collect(), pieces: pieces.collect() }
+}

@@ -1,0 +1,239 @@
+//! `flotilla user ...`: the users of the cluster. A password is generated, or read from standard input; it is never an
+//! argument, which other users of the machine could see.
+
+use std::io::Read;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Args, Subcommand, ValueEnum};
+use model::controller::security::Grant;
+use node_admin::{GrantEntry, UserChanged, UserReport};
+use node_core::access::passwords;
+use node_core::config::text;
+use serde::Serialize;
+use serde_json::json;
+
+use super::acl::is_closed;
+use super::credentials::first_line;
+use super::output::{Format, note, print, table, warn};
+use super::security::{say, warn_of_lagging};
+use super::{Admin, Output, delete, get, post, segment};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List users
+    #[command(after_help = "Examples:\n  flotilla user ls")]
+    Ls,
+    /// Add a user, and print its generated password
+    #[command(after_help = "Examples:
+  flotilla user add ann --role admin
+  flotilla user add billing --password-stdin
+  flotilla user add billing.example.com --no-password")]
+    Add {
+        /// User name
+        name: String,
+        /// What the user may do on the admin port and in the console
+        #[arg(long, default_value = "none")]
+        role: Role,
+        /// Read the password from standard input
+        #[arg(long)]
+        password_stdin: bool,
+        /// The user logs in by certificate only
+        #[arg(long, conflicts_with = "password_stdin")]
+        no_password: bool,
+    },
+    /// Give a user a new password; its open connections stay
+    #[command(after_help = "Examples:\n  flotilla user passwd billing")]
+    Passwd {
+        /// User name
+        name: String,
+        /// Read the password from standard input
+        #[arg(long)]
+        password_stdin: bool,
+    },
+    /// Change the role of a user
+    #[command(after_help = "Examples:\n  flotilla user role prometheus viewer")]
+    Role {
+        /// User name
+        name: String,
+        /// The new role
+        role: Role,
+    },
+    /// Say by regular expressions what a user may do with queues and exchanges; one that is not given stays as it is
+    #[command(after_help = "Examples:
+  flotilla user grant billing --read '^billing$' --write '^amq\\.default$'
+  flotilla user grant ann --vhost shop --configure '.*' --write '.*' --read '.*'
+  flotilla user grant meter --exchange readings --write '^{username}\\.'")]
+    Grant {
+        #[command(flatten)]
+        place: Place,
+        /// Queues and exchanges that the user may declare and delete
+        #[arg(long, value_name = "EXPRESSION", conflicts_with = "exchange")]
+        configure: Option<String>,
+        /// Exchanges that it may publish to, and queues that it may bind
+        #[arg(long, value_name = "EXPRESSION")]
+        write: Option<String>,
+        /// Queues that it may consume and purge, and exchanges that it may bind to
+        #[arg(long, value_name = "EXPRESSION")]
+        read: Option<String>,
+    },
+    /// Remove a user's grant, and end what it allowed
+    #[command(after_help = "Examples:\n  flotilla user revoke shop --vhost shop")]
+    Revoke(Place),
+    /// Copy the users of a node's amqp.users into the cluster, as operators with every grant
+    #[command(after_help = "Examples:\n  flotilla user adopt")]
+    Adopt,
+    /// Remove a user, and end its connections
+    #[command(after_help = "Examples:\n  flotilla user rm billing")]
+    Rm {
+        /// User name
+        name: String,
+    },
+}
+
+/// Whose grant it is, and where it holds.
+#[derive(Debug, Args)]
+struct Place {
+    /// User name
+    name: String,
+    /// Virtual host
+    #[arg(long, default_value = "/")]
+    vhost: String,
+    /// The grant is for the routing keys of this topic exchange; without such a grant, all keys are allowed
+    #[arg(long)]
+    exchange: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    /// Only messages, through Kafka and AMQP
+    None,
+    /// Also RabbitMQ's /api, as scalers need it
+    Management,
+    /// Also sees all names, figures and metrics
+    Viewer,
+    /// Also changes the cluster
+    Operator,
+    /// Also changes users, rules and TLS, and makes full backups
+    Admin,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &*options.admin.admin;
+    let format = options.output.output;
+    let path = |name: &str| format!("/v1/users/{}", segment(name));
+    match options.verb {
+        Verb::Ls => ls(address, format).await?,
+        Verb::Add { name, role, password_stdin, no_password } => {
+            let password = if no_password { None } else { Some(new_password(password_stdin)?) };
+            let added =
+                post(address, "/v1/users", &json!({ "name": name, "role": role, "password": password })).await?;
+            report(format, &name, "added", &added.json()?, password.filter(|_| !password_stdin))?;
+            if !is_closed(address).await? {
+                note("until `flotilla acl mode closed`, the user may read, write and delete every topic and queue");
+            }
+        }
+        Verb::Passwd { name, password_stdin } => {
+            let password = new_password(password_stdin)?;
+            let changed = post(address, &path(&name), &json!({ "password": password })).await?;
+            report(format, &name, "changed", &changed.json()?, Some(password).filter(|_| !password_stdin))?;
+        }
+        Verb::Role { name, role } => {
+            let changed = post(address, &path(&name), &json!({ "role": role })).await?;
+            report(format, &name, "changed", &changed.json()?, None)?;
+        }
+        Verb::Grant { place: Place { name, vhost, exchange }, configure, write, read } => {
+            let takes_any_name = vhost == "/" && configure.as_deref() == Some(Grant::EVERYTHING);
+            let grant = GrantEntry { user: name.clone(), vhost: Some(vhost), exchange, configure, write, read };
+            say(
+                format,
+                &post(address, "/v1/grants", &json!(grant)).await?.json()?,
+                &format!("set the grant of {name}"),
+            )?;
+            if takes_any_name {
+                warn(format!(
+                    "{name} can declare a queue under the name of a topic that does not exist yet, and so owns it"
+                ));
+            }
+        }
+        Verb::Revoke(Place { name, vhost, exchange }) => {
+            let grant = json!({ "user": name, "vhost": vhost, "exchange": exchange });
+            say(
+                format,
+                &delete(address, "/v1/grants", &grant).await?.json()?,
+                &format!("removed the grant of {name}"),
+            )?;
+            if let Some(exchange) = exchange {
+                warn(format!(
+                    "{name} may now use every routing key of {exchange}; `user grant` with --write '' --read '' allows none"
+                ));
+            }
+        }
+        Verb::Adopt => {
+            let adopted: Vec<String> = post(address, "/v1/login/adopt", &json!({})).await?.json()?;
+            print(format, &adopted, |adopted| match adopted.as_slice() {
+                [] => "the node's amqp.users has no user that the cluster lacks\n".to_owned(),
+                names => format!("adopted {}\n", names.join(", ")),
+            })?;
+        }
+        Verb::Rm { name } => {
+            let removed: UserChanged = delete(address, &path(&name), &json!({})).await?.json()?;
+            report(format, &name, "removed", &removed, None)?;
+            if removed.is_also_configured {
+                warn(format!("amqp.users also has {name}, who can log in until `flotilla login require`"));
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn ls(address: &str, format: Format) -> anyhow::Result<()> {
+    let users: Vec<UserReport> = get(address, "/v1/users").await?.json()?;
+    print(format, &users, |users| {
+        let row = |user: &UserReport| {
+            let logins = if user.mechanisms.is_empty() { "certificate".to_owned() } else { user.mechanisms.join(", ") };
+            [user.name.clone(), user.role.as_deref().unwrap_or("none").to_owned(), logins]
+        };
+        table(["USER", "ROLE", "LOGS IN BY"], &users.iter().map(row).collect::<Vec<_>>())
+    })
+}
+
+fn new_password(is_on_stdin: bool) -> anyhow::Result<String> {
+    if !is_on_stdin {
+        return Ok(passwords::generate());
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin().take(64 << 10).read_to_end(&mut bytes)?;
+    Ok(first_line(&text::decode(&bytes).context("standard input")?).to_owned())
+}
+
+/// A generated password stands alone on standard output, so that it can be put into a file.
+fn report(
+    format: Format,
+    name: &str,
+    result: &str,
+    outcome: &UserChanged,
+    generated: Option<String>,
+) -> anyhow::Result<()> {
+    let json = json!({ "name": name, "result": result, "password": generated, "lagging": outcome.changed.lagging });
+    print(format, &json, |_| match &generated {
+        Some(password) => {
+            note(format!("{result} {name}, whose password is shown only this once:"));
+            format!("{password}\n")
+        }
+        None => format!("{result} {name}\n"),
+    })?;
+    warn_of_lagging(&outcome.changed);
+    Ok(())
+}

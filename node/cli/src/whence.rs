@@ -1,0 +1,63 @@
+//! Positions on the command line: their offsets over the Kafka protocol, and the text that says what was understood.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use node_core::config::units::{SECONDS, SeekTo, Whence, duration_in_words, since_1970};
+use node_core::seams::{Clock, SystemClock};
+
+use super::output::{counted, time};
+use crate::client::{Client, Offsets};
+
+/// Reads a position; the error says what is expected.
+pub fn whence(text: &str) -> Result<Whence, String> {
+    Whence::parse(text, SystemClock::new().wall_ms())
+}
+
+/// The position in each of the partitions, within the records that exist.
+///
+/// # Errors
+/// An offset lies past the end of all partitions, or a leader does not answer.
+pub async fn offsets(client: &Client, topic: &str, partitions: &[i32], position: Whence) -> anyhow::Result<Offsets> {
+    let mut offsets = Offsets::new();
+    for &partition in partitions {
+        let find = |at| client.await_offset(topic, partition, at);
+        let offset = match position {
+            Whence::At(at) => find(at).await?,
+            Whence::Last(count) => (find(SeekTo::End).await? - i64::from(count)).max(find(SeekTo::Start).await?),
+        };
+        offsets.insert(partition, offset);
+    }
+
+    if let Some(&highest) = offsets.values().max() {
+        position.check_end("topic", topic, highest).map_err(|error| anyhow!("{error}{}", hint(position)))?;
+    }
+    Ok(offsets)
+}
+
+/// A hint to append to an error, for an offset that looks like a time.
+pub fn hint(position: Whence) -> String {
+    if let Whence::At(SeekTo::Offset(number)) = position
+        && number >= SECONDS.start
+        && let Ok(ms) = since_1970(number)
+    {
+        return format!("; did you mean @{number}, the time {}?", time(ms));
+    }
+    String::new()
+}
+
+pub fn understood(position: Whence) -> String {
+    match position {
+        Whence::At(SeekTo::Start) => "the beginning".to_owned(),
+        Whence::At(SeekTo::End) => "the end".to_owned(),
+        Whence::At(SeekTo::Offset(offset)) => format!("offset {offset}"),
+        Whence::Last(count) => format!("the last {} of each partition", counted(count.into(), "record")),
+        Whence::At(SeekTo::TimeMs(ms)) => {
+            let now_ms = SystemClock::new().wall_ms();
+            let seconds = now_ms.abs_diff(ms) / 1_000;
+            let rounded = if seconds < 3_600 { seconds } else { seconds / 60 * 60 };
+            let side = if ms > now_ms { "in the future" } else { "ago" };
+            format!("{} (UTC; {} {side})", time(ms), duration_in_words(Duration::from_secs(rounded)))
+        }
+    }
+}

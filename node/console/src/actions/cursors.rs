@@ -1,0 +1,86 @@
+//! Redrives, moves and deletes named cursors.
+
+use maud::html;
+use node_core::access::{Delete, Read};
+use node_core::cursors::CursorRedriven;
+
+use super::Field::Line;
+use super::{Action, Step, hidden, paragraph};
+use crate::failure::{Failure, Result};
+use crate::request::{POSITIONS, Request};
+use crate::text::{count, counted, url};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "redrive-cursor",
+        title: "Redrive cursor",
+        section: "cursors",
+        fields: &[],
+        run: |request| Box::pin(redrive(request)),
+    },
+    Action {
+        name: "seek-cursor",
+        title: "Seek cursor",
+        section: "cursors",
+        fields: &[Line("position", "Position", POSITIONS)],
+        run: |request| Box::pin(seek(request)),
+    },
+    Action {
+        name: "delete-cursor",
+        title: "Delete cursor",
+        section: "cursors",
+        fields: &[],
+        run: |request| Box::pin(delete(request)),
+    },
+];
+
+fn page_of_cursor(request: &Request) -> String {
+    url("cursor", &["vhost", "stream", "partition", "cursor"].map(|name| (name, request.text(name))))
+}
+
+async fn redrive(request: &Request) -> Result<Step> {
+    let limit = request.number("count")?.unwrap_or(u64::MAX);
+    let redriven = request.queues.redrive_cursor(&request.cursor(Read)?, limit, !request.is_confirmed()).await?;
+    let CursorRedriven { revived, stayed } = redriven;
+    let messages = counted(revived, "dead message");
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Made {messages} unread again."), page_of_cursor(request)));
+    }
+
+    Ok(Step::Plan(html! {
+        (hidden("count", &revived.to_string()))
+        p { "Makes " b { (messages) } " unread again. No other cursor of the log sees them twice." }
+        @for (why, number) in stayed { p { (count(number)) " stay: " (why) "." } }
+    }))
+}
+
+async fn seek(request: &Request) -> Result<Step> {
+    let cursor = request.cursor(Read)?;
+    let to = request.position("position")?.in_cursor().map_err(Failure::invalid)?;
+    let moved = request.queues.move_cursor(&cursor, to, !request.is_confirmed()).await?;
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Moved {} to offset {}.", cursor.name, moved.offset), page_of_cursor(request)));
+    }
+
+    Ok(Step::Warning(html! {
+        // The position must not move on while the plan is read.
+        (hidden("position", &moved.offset.to_string()))
+        p {
+            "Moves the cursor to offset " (count(moved.offset)) ". It then has "
+            b { (counted(moved.unread_after, "unread message")) } " instead of " (count(moved.unread_before))
+            ". Pending messages stay pending."
+        }
+    }))
+}
+
+async fn delete(request: &Request) -> Result<Step> {
+    let was = request.queues.remove_cursor(&request.cursor(Delete)?, !request.is_confirmed()).await?;
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Deleted cursor {} of {}.", was.name, was.stream), url("cursors", &[])));
+    }
+
+    let figures = was.figures.unwrap_or_default();
+    let pending = counted(figures.pending, "pending message");
+    let letters = counted(figures.dead_waiting, "waiting dead letter");
+    Ok(Step::Warning(paragraph(format!("Deletes the cursor with {pending} and {letters}. Records stay."))))
+}

@@ -1,0 +1,94 @@
+//! Resets, rebalances and deletes consumer groups.
+
+use maud::html;
+use node_core::access::{Delete, GroupId, Read};
+use node_core::config::units::{SeekTo, Whence};
+use node_core::groups::Reset;
+
+use super::Field::Line;
+use super::{Action, Step, hidden, paragraph};
+use crate::failure::Result;
+use crate::request::{POSITIONS, Request};
+use crate::text::{count, counted, optional, url};
+use crate::widgets::{ROWS, numbers, table};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "reset-group",
+        title: "Reset offsets",
+        section: "groups",
+        fields: &[
+            Line("position", "Position", POSITIONS),
+            Line("topic", "Topic", "empty for all that the group reads"),
+        ],
+        run: |request| Box::pin(reset(request)),
+    },
+    Action {
+        name: "rebalance-group",
+        title: "Rebalance group",
+        section: "groups",
+        fields: &[],
+        run: |request| Box::pin(rebalance(request)),
+    },
+    Action {
+        name: "delete-group",
+        title: "Delete group",
+        section: "groups",
+        fields: &[],
+        run: |request| Box::pin(delete(request)),
+    },
+];
+
+async fn reset(request: &Request) -> Result<Step> {
+    let group = &request.group().await?.group;
+    let position = request.position("position")?;
+    let topic = if request.given("topic").is_some() { Some(request.topic()?) } else { None };
+    let reset = Reset { group, topic: topic.as_deref(), partitions: &[], position, dry_run: !request.is_confirmed() };
+    let moves = request.groups.reset_group(&request.caller, reset).await?;
+
+    let partitions = counted(moves.len() as u64, "partition");
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Reset {partitions}."), url("group", &[("group", group)])));
+    }
+
+    let rows = html! {
+        @for moved in moves.iter().take(ROWS) {
+            tr {
+                td { (moved.topic) "-" (moved.partition) }
+                (numbers(&[optional(moved.before.map(count)), count(moved.after)]))
+            }
+        }
+    };
+    Ok(Step::Warning(html! {
+        // A time ago must not move on while the plan is read.
+        @if let Whence::At(SeekTo::TimeMs(ms @ 0..)) = position { (hidden("position", &format!("@{ms}"))) }
+        p { "Sets the offsets of " (partitions) ". Consumers skip what lies before them, and read all that follows." }
+        (table(&["Partition", "#Now", "#Afterwards"], "", rows))
+    }))
+}
+
+async fn rebalance(request: &Request) -> Result<Step> {
+    let id = request.group().await?.group;
+    let members = request
+        .groups
+        .rebalance_group(request.authorize(Read, GroupId(&id))?, !request.is_confirmed())
+        .await?
+        .before
+        .members;
+    let message = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
+    if request.is_confirmed() {
+        return Ok(Step::Done(message, url("group", &[("group", &id)])));
+    }
+    Ok(Step::Plan(paragraph(message + " Consumers may pause meanwhile.")))
+}
+
+async fn delete(request: &Request) -> Result<Step> {
+    let id = request.authorize(Delete, GroupId(request.text("group")))?;
+    let group = request.groups.delete_group(id, !request.is_confirmed()).await?;
+    if request.is_confirmed() {
+        return Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])));
+    }
+
+    let partitions = counted(group.partitions.len() as u64, "partition");
+    Ok(Step::Warning(paragraph(format!("Deletes the group with its offsets in {partitions}. Records stay."))))
+}

@@ -1,0 +1,121 @@
+//! Produces and publishes test messages.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use maud::html;
+use node_core::access::Write;
+use node_core::base::message::properties;
+use node_core::config::units::Unit;
+use node_core::log::NewRecord;
+use node_core::queues::publication::PublishRequest;
+use serde_json::json;
+use wire::amqp::Properties;
+
+use super::Field::{self, Keys, Line, Lines};
+use super::{Action, Step, keys};
+use crate::failure::{Failure, Result};
+use crate::request::Request;
+use crate::settings;
+use crate::text::{counted, queue_url, record_url};
+use crate::widgets::{ROWS, queue_link};
+
+/// AMQP's delivery mode of a persistent message.
+const PERSISTENT: u8 = 2;
+const HEADERS: Field = Lines("headers", "Headers", "one name=value on each line");
+const BODY: Field = Lines("body", "Body", "");
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "produce",
+        title: "Produce",
+        section: "topics",
+        fields: &[
+            Line("partition", "Partition", "empty for the key's partition, or 0 without a key"),
+            Line("key", "Key", "empty for none"),
+            HEADERS,
+            BODY,
+        ],
+        run: |request| Box::pin(produce(request)),
+    },
+    Action {
+        name: "publish",
+        title: "Publish",
+        section: "queues",
+        fields: &[
+            Line("exchange", "Exchange", "empty for the default exchange, which routes by queue name"),
+            Line("key", "Routing key", ""),
+            HEADERS,
+            BODY,
+            Keys("properties", "Properties", |_| settings::properties()),
+        ],
+        run: |request| Box::pin(publish(request)),
+    },
+];
+
+async fn produce(request: &Request) -> Result<Step> {
+    let topic = request.topic()?;
+    let record = request.log.admit_record(&NewRecord {
+        topic: request.authorize(Write, topic.clone())?,
+        partition: request.number("partition")?,
+        key: request.given("key").map(str::as_bytes),
+        value: Some(request.text("body").as_bytes()),
+        headers: request.pairs("headers")?,
+    })?;
+    let partition = record.partition();
+    if !request.is_confirmed() {
+        return Ok(Step::Plan(html! {
+            p { "Appends this record to partition " (partition) " of " (topic.name) ". Its consumers will get it." }
+            pre { (request.text("body")) }
+        }));
+    }
+
+    let offset = record.send().await?;
+    Ok(Step::Done(format!("Produced at offset {offset}."), record_url(&topic.name, partition, offset)))
+}
+
+async fn publish(request: &Request) -> Result<Step> {
+    let body = Bytes::copy_from_slice(request.text("body").as_bytes());
+    let properties = properties(request)?;
+    let message = PublishRequest::new(
+        &request.caller,
+        request.vhost(),
+        request.text("exchange"),
+        request.text("key"),
+        &properties,
+        body,
+    )?;
+    let routing = request.queues.admit(message)?.route().await?;
+
+    let Some(first) = routing.queues().next().cloned() else {
+        return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));
+    };
+    let queues = counted(routing.queues().count() as u64, "queue");
+    if !request.is_confirmed() {
+        return Ok(Step::Plan(html! {
+            p { "Puts this message into " (queues) ":" }
+            ul { @for queue in routing.queues().take(ROWS) { li { (queue_link(queue)) } } }
+            pre { (request.text("body")) }
+        }));
+    }
+
+    routing.send().await?;
+    Ok(Step::Done(format!("Published to {queues}."), queue_url("queue", &first)))
+}
+
+/// The form's properties and headers. The message is persistent unless the form says otherwise.
+fn properties(request: &Request) -> Result<Properties> {
+    let mut given = json!({ "delivery_mode": PERSISTENT });
+    for (name, text) in keys::changed(request, "properties", &settings::properties())? {
+        given[&name] = match name.as_str() {
+            "expiration" => Unit::Millis.read(&name, &text, drop).map_err(Failure::invalid)?.to_string().into(),
+            _ => text.into(),
+        };
+    }
+
+    let headers = BTreeMap::from_iter(request.pairs("headers")?);
+    if !headers.is_empty() {
+        given["headers"] = json!(headers);
+    }
+    properties::read(&given).map_err(Failure::invalid)
+}

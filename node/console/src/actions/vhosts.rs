@@ -1,0 +1,149 @@
+//! Creates and deletes virtual hosts and policies, and closes connections.
+
+use maud::html;
+use model::controller::TopologyCommand;
+use model::controller::topology::TopologyChange;
+use node_core::access::Run;
+use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+
+use super::Field::{Choice, Keys, Line};
+use super::topology::{NAME, VHOST, arguments, understood};
+use super::{Action, Step, paragraph};
+use crate::failure::{Failure, Result};
+use crate::request::Request;
+use crate::settings;
+use crate::text::{counted, url};
+
+const APPLIES_TO: &[&str] = &["all", "queues", "exchanges", "classic_queues", "quorum_queues", "streams"];
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "create-vhost",
+        title: "Create virtual host",
+        section: "vhosts",
+        fields: &[NAME],
+        run: |request| Box::pin(create_vhost(request)),
+    },
+    Action {
+        name: "delete-vhost",
+        title: "Delete virtual host",
+        section: "vhosts",
+        fields: &[],
+        run: |request| Box::pin(delete_vhost(request)),
+    },
+    Action {
+        name: "set-policy",
+        title: "Set policy",
+        section: "policies",
+        fields: &[
+            NAME,
+            VHOST,
+            Line("pattern", "Pattern", "a regular expression that matches anywhere in a name, such as ^jobs"),
+            Choice("apply-to", "Applies to", APPLIES_TO),
+            Line("priority", "Priority", "of the policies that match, the highest applies; empty for 0"),
+            Keys("arguments", "Definition", |_| settings::arguments(ArgumentsOf::Policy)),
+        ],
+        run: |request| Box::pin(set_policy(request)),
+    },
+    Action {
+        name: "delete-policy",
+        title: "Delete policy",
+        section: "policies",
+        fields: &[],
+        run: |request| Box::pin(delete_policy(request)),
+    },
+    Action {
+        name: "close-connection",
+        title: "Close connection",
+        section: "connections",
+        fields: &[],
+        run: |request| Box::pin(close_connection(request)),
+    },
+];
+
+async fn create_vhost(request: &Request) -> Result<Step> {
+    request.operating()?;
+    let name = request.required("name")?;
+    if !request.is_confirmed() {
+        return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}”, unless it exists."))));
+    }
+    request.queues.add_vhost(&request.caller, name).await?;
+    Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
+}
+
+async fn delete_vhost(request: &Request) -> Result<Step> {
+    request.operating()?;
+    let name = request.required("vhost")?;
+    let found = request.queues.vhost_reports().into_iter().find(|vhost| vhost.name == name);
+    let vhost = found.ok_or_else(|| Failure::missing("virtual host", name))?;
+    if !request.is_confirmed() {
+        let queues = counted(vhost.queues as u64, "queue");
+        let exchanges = counted(vhost.exchanges as u64, "exchange");
+        let message = format!("Deletes {queues} with all messages, {exchanges} and the policies, for good.");
+        return Ok(Step::Warning(paragraph(message + " The connections to this virtual host are closed.")));
+    }
+    request.queues.drop_vhost(&request.caller, name).await?;
+    Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
+}
+
+async fn set_policy(request: &Request) -> Result<Step> {
+    let mut notes = Vec::new();
+    let wanted = PolicyDeclaration {
+        vhost: request.vhost().to_owned(),
+        name: request.required("name")?.to_owned(),
+        pattern: request.text("pattern").to_owned(),
+        apply_to: request.given("apply-to").unwrap_or(APPLIES_TO[0]).to_owned(),
+        priority: request.number("priority")?.unwrap_or(0),
+        definition: arguments(request, ArgumentsOf::Policy, |note| notes.push(note))?,
+    };
+    let change = TopologyChange::SetPolicy { name: wanted.name.clone(), policy: wanted.policy()? };
+    request.authorize(Run, TopologyCommand { vhost: wanted.vhost.clone(), change })?;
+
+    let name = wanted.name.clone();
+    if !request.is_confirmed() {
+        let verb = if policy(request, &name).is_ok() { "Replaces" } else { "Creates" };
+        return Ok(Step::Warning(html! {
+            p {
+                (verb) " the policy " (name) " in virtual host “" (wanted.vhost) "”, for "
+                @if wanted.pattern.is_empty() { "all names." }
+                @else { "names that match " code { (wanted.pattern) } "." }
+            }
+            (understood(&wanted.definition, &notes))
+            p { "Queues follow it at once. A length limit or an expiry can delete messages, for good." }
+        }));
+    }
+    request.queues.set_policy(&request.caller, wanted).await?;
+    Ok(Step::Done(format!("Set policy {name}."), url("policies", &[])))
+}
+
+async fn delete_policy(request: &Request) -> Result<Step> {
+    let name = request.text("policy");
+    let queues = counted(policy(request, name)?.queues as u64, "queue");
+    if !request.is_confirmed() {
+        let message = format!("Deletes the policy of {queues}. The next policy that matches takes its place.");
+        return Ok(Step::Warning(paragraph(message)));
+    }
+    request.queues.drop_policy(&request.caller, request.vhost(), name).await?;
+    Ok(Step::Done(format!("Deleted policy {name}."), url("policies", &[])))
+}
+
+fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
+    let is_it = |report: &PolicyReport| report.policy.vhost == request.vhost() && report.policy.name == name;
+    request.queues.policy_reports().into_iter().find(is_it).ok_or_else(|| Failure::missing("policy", name))
+}
+
+async fn close_connection(request: &Request) -> Result<Step> {
+    let cluster = request.operating()?;
+    let connection = request.connection().await?;
+    if !request.is_confirmed() {
+        let channels = counted(connection.channels as u64, "channel");
+        return Ok(Step::Warning(html! {
+            p { "Closes the connection of user " (connection.user) " with " (channels) "." }
+            p { "Its unacknowledged messages return to their queues, and its exclusive queues are deleted." }
+        }));
+    }
+    if !cluster.close_connection(&connection.name, "closed by an operator").await {
+        return Err(Failure::missing("connection", &connection.name));
+    }
+    Ok(Step::Done("Closed the connection.".to_owned(), url("connections", &[])))
+}

@@ -1,0 +1,238 @@
+//! Why a page or an action fails: the status and the message for each room's error.
+//! A bad parameter is 400, a missing thing 404, a refusal 409, and a leader that does not answer 503.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use model::controller::{self, Code, TopologyError};
+use node_core::access::{Forbidden, Refusal};
+use node_core::base::{self, AskError};
+use node_core::cluster::{NotBegun, NotSet};
+use node_core::cursors::CursorError;
+use node_core::groups::{NotChanged, NotRebalanced, NotReported};
+use node_core::log::{ProduceError, SearchError};
+use node_core::queues::publication::{NotConfirmed, Unpublishable};
+use node_core::queues::{ConsumeError, NotSought, TopologyFailure};
+
+const INVALID: StatusCode = StatusCode::BAD_REQUEST;
+const MISSING: StatusCode = StatusCode::NOT_FOUND;
+const REFUSED: StatusCode = StatusCode::CONFLICT;
+const UNAVAILABLE: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+
+pub type Result<T> = std::result::Result<T, Failure>;
+
+pub struct Failure {
+    pub status: StatusCode,
+    pub message: String,
+}
+
+impl Failure {
+    pub fn new(status: StatusCode, message: impl Display) -> Self {
+        Self { status, message: message.to_string() }
+    }
+
+    pub fn invalid(message: impl Display) -> Self {
+        Self::new(INVALID, message)
+    }
+
+    pub fn missing(kind: &str, name: &str) -> Self {
+        Self::new(MISSING, format!("there is no {kind} “{name}”"))
+    }
+
+    pub fn refused(message: impl Display) -> Self {
+        Self::new(REFUSED, message)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        (self.status, self.message).into_response()
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::new(refusal.status(), refusal)
+    }
+}
+
+impl From<Forbidden> for Failure {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::new(StatusCode::FORBIDDEN, forbidden.with_advice())
+    }
+}
+
+impl From<base::Error> for Failure {
+    fn from(error: base::Error) -> Self {
+        let status = if error == base::Error::UnknownPartition { MISSING } else { UNAVAILABLE };
+        Self::new(status, error)
+    }
+}
+
+impl From<AskError> for Failure {
+    fn from(error: AskError) -> Self {
+        Self::new(UNAVAILABLE, error)
+    }
+}
+
+impl From<SearchError> for Failure {
+    fn from(error: SearchError) -> Self {
+        let status = match error {
+            SearchError::NoPartition(_) | SearchError::NoRecord(_) => MISSING,
+            SearchError::LongFilter | SearchError::BadToken(_) => INVALID,
+            SearchError::Leader(_) => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<ProduceError> for Failure {
+    fn from(error: ProduceError) -> Self {
+        let status = match error {
+            ProduceError::Log(error) => return error.into(),
+            ProduceError::NoPartition { .. } => MISSING,
+            ProduceError::InternalTopic(_) => REFUSED,
+            ProduceError::Invalid(_) => INVALID,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<controller::Error> for Failure {
+    fn from(error: controller::Error) -> Self {
+        let status = match error.code {
+            Code::UnknownTopic | Code::UnknownTopicId | Code::NodeNotRegistered => MISSING,
+            Code::InvalidTopic | Code::InvalidPartitions | Code::InvalidReplicationFactor | Code::InvalidConfig => {
+                INVALID
+            }
+            _ => REFUSED,
+        };
+        Self::new(status, error.message)
+    }
+}
+
+impl From<NotSet> for Failure {
+    fn from(error: NotSet) -> Self {
+        match error {
+            NotSet::Refused(error) => error.into(),
+            NotSet::Forbidden(forbidden) => forbidden.into(),
+            NotSet::Controller(_) => Self::new(UNAVAILABLE, error),
+        }
+    }
+}
+
+impl From<NotBegun> for Failure {
+    fn from(error: NotBegun) -> Self {
+        match error {
+            NotBegun::Refused(error) => error.into(),
+            NotBegun::Controller(error) => error.into(),
+            NotBegun::Quorum(_) | NotBegun::Stranded(_) | NotBegun::NoPlace(_) | NotBegun::InUse(..) => {
+                Self::refused(error)
+            }
+        }
+    }
+}
+
+impl From<NotReported> for Failure {
+    fn from(error: NotReported) -> Self {
+        Self::new(UNAVAILABLE, error)
+    }
+}
+
+impl From<NotRebalanced> for Failure {
+    fn from(error: NotRebalanced) -> Self {
+        let status = match error {
+            NotRebalanced::Unknown => MISSING,
+            NotRebalanced::Empty | NotRebalanced::Refused(_) => REFUSED,
+            NotRebalanced::Coordinator(_) => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<NotChanged> for Failure {
+    fn from(error: NotChanged) -> Self {
+        let status = match error {
+            NotChanged::Forbidden(forbidden) => return forbidden.into(),
+            NotChanged::LongId => INVALID,
+            NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => MISSING,
+            NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => REFUSED,
+            NotChanged::NoLeader { .. } | NotChanged::Coordinator(_) | NotChanged::Partly { .. } => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<CursorError> for Failure {
+    fn from(error: CursorError) -> Self {
+        let status = match error {
+            CursorError::Forbidden(forbidden) => return forbidden.into(),
+            CursorError::Missing(_) => MISSING,
+            CursorError::Invalid(_) => INVALID,
+            CursorError::Refused(_) => REFUSED,
+            CursorError::Unavailable(_) => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<TopologyError> for Failure {
+    fn from(error: TopologyError) -> Self {
+        let status = match error {
+            TopologyError::NotFound { .. } => MISSING,
+            TopologyError::Precondition(_) | TopologyError::NotImplemented(_) => INVALID,
+            _ => REFUSED,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<TopologyFailure> for Failure {
+    fn from(error: TopologyFailure) -> Self {
+        match error {
+            TopologyFailure::Refused(error) => error.into(),
+            TopologyFailure::Forbidden(forbidden) => forbidden.into(),
+            TopologyFailure::Unavailable(_) => Self::new(UNAVAILABLE, error),
+        }
+    }
+}
+
+impl From<ConsumeError> for Failure {
+    fn from(error: ConsumeError) -> Self {
+        let status = match error {
+            ConsumeError::NotFound => MISSING,
+            ConsumeError::Exclusive | ConsumeError::Stream => REFUSED,
+            ConsumeError::Unavailable(_) => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<NotSought> for Failure {
+    fn from(error: NotSought) -> Self {
+        match error {
+            NotSought::PastEnd(error) => Self::refused(error),
+            NotSought::Leader(error) => error.into(),
+            NotSought::Queue(error) => error.into(),
+        }
+    }
+}
+
+impl From<Unpublishable> for Failure {
+    fn from(error: Unpublishable) -> Self {
+        let status = match error {
+            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
+            Unpublishable::NoExchange(..) => MISSING,
+            Unpublishable::InternalExchange(..) => REFUSED,
+            _ => INVALID,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<NotConfirmed> for Failure {
+    fn from(error: NotConfirmed) -> Self {
+        Self::new(if error.is_unavailable() { UNAVAILABLE } else { REFUSED }, error)
+    }
+}

@@ -1,0 +1,165 @@
+//! What surrounds every page: navigation, the state of the nodes, and the requests that keep a page current.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use maud::{DOCTYPE, Markup, html};
+use node_core::cluster::ListenerKind;
+
+use super::assets;
+use super::failure::Failure;
+use super::request::Request;
+use super::text::url;
+use super::widgets::problem;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
+
+/// Page, label, and the path of the icon.
+const SECTIONS: [(&str, &str, &str); 14] = [
+    ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
+    ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
+    ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
+    ("cursors", "Cursors", "M1 13h14M5 10L2.5 6h5zM11.5 10L9 6h5z"),
+    ("queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"),
+    ("exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"),
+    ("connections", "Connections", "M6 1v4M10 1v4M4 5h8v3a4 4 0 0 1-8 0zM8 12v3"),
+    ("policies", "Policies", "M8 1.5l5.5 2V8c0 3-2.5 5.5-5.5 6.5C5 13.5 2.5 11 2.5 8V3.5z"),
+    ("vhosts", "Virtual hosts", "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"),
+    ("rafts", "Rafts", "M8 2l6 11H2z"),
+    ("operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"),
+    ("configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"),
+    ("access", "Access", "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7"),
+    ("connect", "Connect", "M2 4l4 4-4 4M8 13h6"),
+];
+
+pub struct Page {
+    pub status: StatusCode,
+    /// The page's place in the navigation.
+    pub section: &'static str,
+    pub title: String,
+    /// Buttons and filters beside the title.
+    pub controls: Markup,
+    pub body: Markup,
+    /// Whether the page renews itself.
+    pub is_live: bool,
+    /// A download, which is sent in place of the page.
+    pub file: Option<Response>,
+}
+
+impl Page {
+    pub fn live(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+        Self { status: StatusCode::OK, section, title: title.to_owned(), controls, body, is_live: true, file: None }
+    }
+
+    pub fn still(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+        Self { is_live: false, ..Self::live(section, title, controls, body) }
+    }
+
+    pub fn file(file: Response) -> Self {
+        Self { file: Some(file), ..Self::still("", "", html! {}, html! {}) }
+    }
+
+    /// Live, so that the page appears once it can.
+    pub fn failed(failure: &Failure) -> Self {
+        Self {
+            status: failure.status,
+            ..Self::live("", "This page cannot be shown", html! {}, problem(&failure.message))
+        }
+    }
+
+    pub fn render(&self, request: &Request) -> Markup {
+        let here = request.with(&[]);
+        html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    meta name="htmx-config" content=(HTMX_CONFIG);
+                    @if request.page.is_empty() { base href="console/"; }
+                    title { (self.title) " · Flotilla" }
+                    @for (name, media, _) in assets::ALL {
+                        @let address = url(name, &[("v", VERSION)]);
+                        @if media == assets::SCRIPT { script src=(address) defer {} }
+                        @else { link rel=(if media == assets::STYLE { "stylesheet" } else { "icon" }) href=(address); }
+                    }
+                }
+                body {
+                    a.skip.button href={ (here) "#content" } { "Skip to the content" }
+                    (self.navigation(request))
+                    div #status role="status" hx-get="status" hx-trigger="every 2s" hx-swap="innerMorph"
+                        hx-config="timeout:8000" hx-sync="this:drop" { (status(request)) }
+                    main #content tabindex="-1" {
+                        @if self.is_live {
+                            div #renew hidden hx-get=(here) hx-trigger="every 2s" hx-sync="this:drop"
+                                hx-select="#content" hx-target="#content" hx-swap="outerMorph" {}
+                        }
+                        header { h1 { (self.title) } div.controls { (self.controls) } }
+                        (self.body)
+                    }
+                    footer {
+                        span { (who(request)) }
+                        span {
+                            "Times are UTC · " a href="../v1/openapi.json" { "API" }
+                            " · " a href="../metrics" { "Metrics" }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn navigation(&self, request: &Request) -> Markup {
+        html! {
+            nav aria-label="Sections" {
+                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.node_id()) } }
+                @for (page, label, icon) in SECTIONS {
+                    a href=(url(page, &[])) aria-current=[(page == self.section).then_some("page")] {
+                        svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
+                        (label)
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn who(request: &Request) -> Markup {
+    let principal = &request.caller.principal;
+    html! {
+        @if principal.lacks_login() {
+            "No login is required: whoever reaches this port may see and do the same as you."
+            @if !request.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
+        } @else {
+            "You are " b { (principal.name()) } ". Closing the browser logs you out."
+        }
+    }
+}
+
+/// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
+/// fail.
+pub fn status(request: &Request) -> Markup {
+    let image = request.image();
+    let me = request.node_id();
+    let scheme = if request.caller.is_encrypted() { "https" } else { "http" };
+    let others = html! {
+        @for node in image.nodes.keys().filter(|node| **node != me && request.is_alive(**node)) {
+            @if let Some(address) = request.address(*node, ListenerKind::Admin) {
+                " " a href={ (scheme) "://" (address) "/" } { "Open node " (node) }
+            }
+        }
+    };
+    html! {
+        p.notice.bad.lost { b { "Node " (me) " does not answer." } " This page is out of date." (others) }
+        @for node in image.nodes.keys().copied() {
+            @if !request.is_alive(node) {
+                p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
+            } @else if request.monitor.is_too_old(node) {
+                p.notice.warn {
+                    b { "Node " (node) " runs an older version." }
+                    " Records, sizes and history of what it leads appear once it is upgraded."
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The web console on the admin port: `/` and `/console/NAME`. Renders what the rooms report and decides nothing.
+//! Invariants: maud escapes all text, nothing is inline, and no page asks another address. Names travel in the query,
+//! where any text is safe, and links are relative, so that a proxy may add a prefix.
+#![forbid(unsafe_code)]
+
+mod actions;
+mod assets;
+mod body;
+mod failure;
+mod frame;
+mod listing;
+mod pages;
+mod pictures;
+mod records;
+mod request;
+mod settings;
+mod tail;
+mod text;
+mod widgets;
+
+use axum::Router;
+use axum::extract::{self, State};
+use axum::http::{HeaderName, HeaderValue, header};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+use node_core::access::{Need, Refusal};
+use node_core::rooms::Rooms;
+
+use failure::Failure;
+use frame::Page;
+use request::Request;
+
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
+
+const HEADERS: [(HeaderName, &str); 4] = [
+    (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::REFERRER_POLICY, "same-origin"),
+    (header::CACHE_CONTROL, "no-store"),
+];
+
+/// One handler serves all pages, since each further one adds a copy of axum's generic code to the binary.
+pub fn routes() -> Router<Rooms> {
+    Router::new().route("/", get(serve)).route("/console/{page}", get(serve).post(serve))
+}
+
+async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
+    let mut response = match Request::read(rooms, http, need_of).await {
+        Ok(request) => respond(request).await,
+        Err(failure) => failure.into_response(),
+    };
+    for (name, value) in HEADERS {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// What a request for `page` needs; nothing for an asset.
+fn need_of(page: &str) -> Option<Need> {
+    match (page, pages::find(page)) {
+        _ if assets::find(page).is_some() => None,
+        ("status", _) => Some(Need::VIEW),
+        ("events", _) => Some(Need::READ_MESSAGES),
+        (_, Some(listed)) => Some(listed.need),
+        // A plan shows data too, so an action needs its role from its first step.
+        _ if actions::find(page).is_some() => Some(Need::OPERATE),
+        _ => Some(Need::VIEW),
+    }
+}
+
+async fn show(request: &Request) -> failure::Result<Page> {
+    let listed = pages::find(&request.page).ok_or_else(|| Failure::missing("page", &request.page))?;
+    (listed.render)(request).await
+}
+
+async fn respond(request: Request) -> Response {
+    // A browser asks for name and password only when it is refused.
+    if request.query.contains_key("login") && request.caller.principal.lacks_login() {
+        return Failure::from(Refusal::LoginRequired).into_response();
+    }
+    if let Some(asset) = assets::find(&request.page) {
+        return asset;
+    }
+    let page = match (request.page.as_str(), actions::find(&request.page)) {
+        ("status", _) => return Html(frame::status(&request).0).into_response(),
+        ("events", _) => return tail::events(request),
+        (_, Some(action)) => action.page(&request).await,
+        (_, None) => show(&request).await.unwrap_or_else(|failure| Page::failed(&failure)),
+    };
+    if let Some(file) = page.file {
+        return file;
+    }
+    (page.status, Html(page.render(&request).0)).into_response()
+}

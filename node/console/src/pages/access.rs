@@ -1,0 +1,150 @@
+//! Users and their rules, what those refuse, and why. Only shows: rules are changed with the commands that it names.
+use maud::{Markup, html};
+use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Security};
+use node_core::cluster::{Decision, MissingRight};
+
+use crate::failure::{Failure, Result};
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::request::Request;
+use crate::text::{count, optional, sentence, time};
+use crate::widgets::{card, filter, incomplete, numbers, problem};
+
+const KINDS: [Kind; 6] = [Kind::Topic, Kind::Group, Kind::Cluster, Kind::Queue, Kind::Exchange, Kind::Vhost];
+/// Parameter, label and placeholder.
+const DETAILS: [[&str; 3]; 4] = [
+    ["name", "Name", ""],
+    ["vhost", "Virtual host", "/"],
+    ["key", "Routing key", "optional"],
+    ["host", "From", "an IP address"],
+];
+
+pub async fn page(request: &Request) -> Result<Page> {
+    let missing = request.cluster.missing_rights().await;
+    let security = request.image().security().clone();
+    let (tone, mode, refusals) = match request.access.switches().authorization {
+        Authorization::Open => ("warn", "The cluster is open: no rule is in force.", "Clients without a login"),
+        Authorization::Watch => {
+            ("warn", "The cluster serves what no rule allows, and lists it here.", "Closing would refuse")
+        }
+        Authorization::Closed => ("good", "The cluster is closed: it refuses what no rule allows.", "Refused"),
+    };
+    let body = html! {
+        p class={ "notice " (tone) } { (mode) " " code { "flotilla acl mode" } " changes that." }
+        (incomplete(missing.lacks.as_deref()))
+        (card(refusals, refused(request, missing.rows)))
+        (question(request))
+        (card("Users", users(request, &security)))
+        (card("ACLs, for topics and groups", acls(request, &security)))
+        (card("Grants, for queues and exchanges", grants(request, &security)))
+    };
+    Ok(Page::still("access", "Access", filter(request), body))
+}
+
+fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
+    let matches = request.filter();
+    missing.retain(|one| matches(&one.user) || matches(&one.action));
+    let mut listing = Listing::new(request, "missing", ["User", "Asked to", "=Why", "From", "#Times", "Last"]);
+    let missing = listing.page(missing, |one| {
+        let [user, address, action] = [&one.user, &one.address, &one.action].map(|text| Key::text(text));
+        [user, action, Key::Unknown, address, Key::known(one.times), Key::known(one.last_ms)]
+    });
+    let rows = html! {
+        @for one in missing {
+            tr {
+                td { (one.user) }
+                td.notes { (one.action) }
+                td.notes { (reason(&one.why, one.command.as_deref())) }
+                td { (one.address) }
+                (numbers(&[optional(one.times.map(count))]))
+                td.time { (optional(one.last_ms.map(time))) }
+            }
+        }
+    };
+    listing.table("No such requests are known.", rows)
+}
+
+fn reason(why: &str, command: Option<&str>) -> Markup {
+    html! { p { (sentence(why)) } @if let Some(command) = command { p { code.whole { (command) } } } }
+}
+
+fn question(request: &Request) -> Markup {
+    let choice = |name: &str, label: &str, words: Vec<&str>| {
+        html! { label { (label) select name=(name) {
+            @for word in words { option selected[word == request.text(name)] { (word) } }
+        } } }
+    };
+    let operations = Operation::ALL.iter().filter(|operation| **operation != Operation::All);
+    html! {
+        form.card.search action="access" aria-label="Check a right" {
+            label { "May the user" input name="user" value=(request.text("user")) required; }
+            (choice("operation", "Operation", operations.map(|operation| operation.word()).collect()))
+            (choice("kind", "On", KINDS.map(Kind::word).into()))
+            @for [name, label, hint] in DETAILS {
+                label { (label) input name=(name) value=(request.text(name)) placeholder=(hint); }
+            }
+            button.primary { "Check" }
+        }
+        @match request.given("user").map(|user| decide(request, user)) {
+            Some(Ok(Decision { allowed, why, command })) => {
+                div.notice.good[allowed].bad[!allowed] role="status" {
+                    p { b { @if allowed { "Yes." } @else { "No." } } }
+                    (reason(&why, command.as_deref()))
+                }
+            }
+            Some(Err(failure)) => { (problem(&failure.message)) }
+            None => {}
+        }
+    }
+}
+
+fn decide(request: &Request, user: &str) -> Result<Decision> {
+    let word = |name| Failure::missing(name, request.text(name));
+    let operation = Operation::named(request.text("operation")).ok_or_else(|| word("operation"))?;
+    let kind = Kind::named(request.text("kind")).ok_or_else(|| word("kind"))?;
+    let address = request.given("host").map(str::parse).transpose().map_err(Failure::invalid)?;
+    let resource = Resource::named(kind, request.text("name"), request.vhost(), request.given("key"));
+    Ok(request.cluster.decide(Asker { user, address }, operation, resource))
+}
+
+fn users(request: &Request, security: &Security) -> Markup {
+    let rows = security
+        .users
+        .iter()
+        .map(|(name, user)| [name.as_str(), user.roles().next().map_or("none", |role| role.name())]);
+    texts(request, "users", ["User", "Role"], "No users found. `flotilla user add` makes one.", rows)
+}
+
+fn acls(request: &Request, security: &Security) -> Markup {
+    let rules: Vec<_> = security.rules.acls().iter().map(|acl| (&acl.principal, acl.to_string())).collect();
+    let rows = rules.iter().map(|(principal, rule)| [principal.as_str(), rule]);
+    texts(request, "acls", ["Principal", "Rule"], "No ACLs found.", rows)
+}
+
+fn grants(request: &Request, security: &Security) -> Markup {
+    let rows = security.rules.grants().iter().map(|grant| {
+        let exchange = grant.place.exchange.as_deref().unwrap_or_default();
+        [&grant.place.user, &grant.place.vhost, &grant.configure, &grant.write, &grant.read, exchange]
+    });
+    texts(
+        request,
+        "grants",
+        ["User", "Virtual host", "Configure", "Write", "Read", "Keys of"],
+        "No grants found.",
+        rows,
+    )
+}
+
+/// A table of texts, narrowed to the rows in which the page's filter finds something.
+fn texts<'a, const COLUMNS: usize>(
+    request: &Request,
+    name: &str,
+    heads: [&str; COLUMNS],
+    empty: &str,
+    rows: impl Iterator<Item = [&'a str; COLUMNS]>,
+) -> Markup {
+    let matches = request.filter();
+    let mut listing = Listing::new(request, name, heads);
+    let rows = listing.page(rows.filter(|row| row.iter().any(|text| matches(text))), |row| row.map(Key::text));
+    listing.table(empty, html! { @for row in rows { tr { @for text in row { td { (text) } } } } })
+}

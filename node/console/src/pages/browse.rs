@@ -1,0 +1,129 @@
+//! The records of a topic: page by page, as a search with its progress, and as a live tail.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use model::controller::Topic;
+use node_core::access::{Permit, Read};
+use node_core::config::units::{SeekTo, Whence};
+use node_core::log::{FOLLOWED_MAX, Filter, Search, Towards};
+
+use crate::failure::Result;
+use crate::frame::Page;
+use crate::records::{HEADS, rows};
+use crate::request::{POSITIONS, Request};
+use crate::text::{counted, url};
+use crate::widgets::{ROWS, button, incomplete, problem, table};
+
+/// Parameter, label and placeholder.
+const FIELDS: [[&str; 3]; 5] = [
+    ["partition", "Partition", "all"],
+    ["from", "From", "offset or time"],
+    ["key", "Key contains", ""],
+    ["header", "Header", "name or name=text"],
+    ["value", "Value contains", ""],
+];
+
+pub async fn search(request: &Request) -> Result<Page> {
+    let topic = request.readable_topic()?;
+    let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
+    let found = if is_search { step(request, &topic).await } else { browse(request, &topic).await };
+    let (status, found) = match found {
+        Ok(found) => (StatusCode::OK, found),
+        Err(failure) => (failure.status, last_row(problem(&failure.message))),
+    };
+
+    let body = html! {
+        form.card.search action="records" {
+            input type="hidden" name="topic" value=(topic.name);
+            @for [name, label, hint] in FIELDS {
+                label { (label) input name=(name) value=(request.text(name)) placeholder=(hint); }
+            }
+            button.primary { "Search" }
+            small { "From takes " (POSITIONS) ". Looking moves no cursor." }
+        }
+        div #found .card { (table(&HEADS, "", found)) }
+    };
+    let title = format!("Records of {}", topic.name);
+    Ok(Page { status, ..Page::still("topics", &title, controls(request, "tail", "Live tail"), body) })
+}
+
+/// The newest records, or those beside a place.
+async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
+    let (towards, place) = turn(request).unwrap_or((Towards::Older, ""));
+    let page = request.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
+    let end = html! {
+        span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", the newest first." }
+        @if let Some(place) = &page.newer { (button(&request.with(&[("newer", place), ("older", "")]), "Newer")) }
+        @if let Some(place) = &page.older { (button(&request.with(&[("older", place), ("newer", "")]), "Older")) }
+        (button(&request.with(&[("from", "earliest"), ("older", ""), ("newer", "")]), "Read from the start"))
+    };
+    Ok(html! {
+        @if let Some(failure) = page.failure {
+            (last_row(incomplete(Some(&format!("records are missing: {failure}")))))
+        }
+        (rows(&topic.name, &page.records))
+        (last_row(end))
+    })
+}
+
+/// The side and the place that a link named Older or Newer asks for.
+pub fn turn(request: &Request) -> Option<(Towards, &str)> {
+    let older = request.given("older").map(|place| (Towards::Older, place));
+    older.or(request.given("newer").map(|place| (Towards::Newer, place)))
+}
+
+/// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
+async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
+    let from = if request.given("from").is_some() { request.position("from")? } else { Whence::At(SeekTo::Start) };
+    let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
+    let filter = Filter { key, header, value };
+    let mut search = Search::new(topic.clone(), request.number("partition")?, from, filter, request.text("resume"))?;
+
+    let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
+    let wanted = ROWS - before % ROWS;
+    let found = request.log.search(&mut search, wanted).await?;
+    let total = before + found.len();
+    let is_full = found.len() == wanted;
+
+    let end = html! {
+        span { (counted(total as u64, "record")) " found. " }
+        @if let Some(token) = search.resume_token() {
+            @let next = request.with(&[("resume", &token), ("found", &total.to_string())]);
+            progress aria-label="Searched" value=(format!("{:.3}", search.progress())) max="1" {}
+            button #more hx-get=(next) hx-trigger=(if is_full { "click" } else { "load, click" }) hx-sync="this:drop"
+                hx-select="#found tbody tr" hx-target="closest tr" hx-swap="outerHTML" {
+                @if is_full { "Find more" } @else { "Searching…" }
+            }
+        } @else { "The search is complete." }
+    };
+    Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
+}
+
+pub fn tail(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    request.tail("")?;
+    let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. A busy topic is sampled." });
+    let body = html! { div.card data-events=(beside(request, "events")) { (table(&HEADS, "", end)) } };
+    let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(request, "records", "Browse")) };
+    Ok(Page::still("topics", &format!("Live tail of {}", topic.name), controls, body))
+}
+
+fn scope(request: &Request, topic: &Topic) -> Markup {
+    let is_cut = request.given("partition").is_none() && topic.partitions.len() > FOLLOWED_MAX;
+    html! { @if is_cut { " of the first " (FOLLOWED_MAX) " partitions" } }
+}
+
+fn last_row(content: Markup) -> Markup {
+    html! { tr { td.last colspan=(HEADS.len()) { div { (content) } } } }
+}
+
+/// Another page about the same partitions.
+fn beside(request: &Request, page: &str) -> String {
+    url(page, &[("topic", request.text("topic")), ("partition", request.text("partition"))])
+}
+
+pub fn controls(request: &Request, page: &str, label: &str) -> Markup {
+    html! { (button(&beside(request, page), label)) (button(&url("topic", &[("topic", request.text("topic"))]), "Topic")) }
+}

@@ -1,0 +1,166 @@
+//! Named cursors: their counts and lag, their messages, consumers and rules.
+
+use maud::{Markup, html};
+use node_core::access::{Describe, Read};
+use node_core::base::Gathered;
+use node_core::cursors::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
+use node_core::monitor::Lag;
+
+use crate::failure::Result;
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::records::nullable;
+use crate::request::Request;
+use crate::text::{count, counted, cursor_url, known, lag_time, optional, record_url, time};
+use crate::widgets::{
+    badge, button, card, cursor_link, fields, figures, filter, incomplete, lag_cells, link, narrowed, numbers, problem,
+    table,
+};
+
+/// The messages of one page.
+const MESSAGES: usize = 15;
+
+pub async fn list(request: &Request) -> Result<Page> {
+    let topic = request.given("topic").map(|_| request.topic()).transpose()?;
+    let Gathered { rows: mut cursors, lacks } = request.queues.gather_cursors(&request.caller, topic.as_deref()).await;
+    let matches = request.filter();
+    cursors.retain(|cursor| matches(&cursor.name) || matches(&cursor.stream));
+
+    let heads = ["Cursor", "#Lag", "#Behind", "Stream", "#Partition", "#Unread", "#Pending", "#Lost", "#Dead"];
+    let mut listing = Listing::new(request, "page", heads);
+    let cursors = listing.page(&cursors, |cursor| {
+        let [records, age] = Key::lag(Lag::of_cursor(cursor));
+        let [unread, pending, lost, dead] = counts(cursor).map(|(_, number)| Key::known(number));
+        let partition = Key::number(cursor.partition);
+        [Key::text(&cursor.name), records, age, Key::text(&cursor.stream), partition, unread, pending, lost, dead]
+    });
+
+    let rows = html! {
+        @for cursor in cursors {
+            tr {
+                td { (cursor_link(cursor)) }
+                (lag_cells(Lag::of_cursor(cursor)))
+                td { (cursor.stream) }
+                td.number { (cursor.partition) }
+                (numbers(&counts(cursor).map(|(_, number)| known(number.map(count)))))
+            }
+        }
+    };
+    let body = html! {
+        (narrowed(request, "topic", "Only the topic"))
+        (incomplete(lacks.as_deref()))
+        div.card { (listing.table("No named cursors found.", rows)) }
+    };
+    Ok(Page::live("cursors", "Named cursors", filter(request), body))
+}
+
+pub async fn one(request: &Request) -> Result<Page> {
+    let named = request.cursor(Describe)?;
+    let NamedCursorDetail { cursor, consumers } = request.queues.cursor_detail(&named).await?;
+    let from = request.number("from")?.unwrap_or(0);
+    let peeked = match request.access.offer(&request.caller, Read, named.into_inner()) {
+        Some(readable) => Some(request.queues.peek_cursor(&readable, from, MESSAGES + 1).await),
+        None => None,
+    };
+
+    let mut shown = vec![("Behind", lag_time(Lag::of_cursor(&cursor)))];
+    shown.extend(counts(&cursor).map(|(label, number)| (label, known(number.map(count)))));
+    let body = html! {
+        (notices(&cursor))
+        (figures(&shown))
+        @match peeked {
+            Some(Ok(peeked)) => { (messages(request, &cursor, &peeked)) }
+            Some(Err(error)) => { (problem(&error.to_string())) }
+            None => { p.notice.plain { "You may not read the messages of this cursor." } }
+        }
+        div.pair { (consumer_table(request, &consumers)) (settings(&cursor)) }
+    };
+    let actions = [("redrive-cursor", "Redrive"), ("seek-cursor", "Seek"), ("delete-cursor", "Delete")];
+    let controls = html! { @for (page, label) in actions { (button(&cursor_url(page, &cursor), label)) } };
+    Ok(Page::live("cursors", &format!("{} · {}", cursor.stream, cursor.name), controls, body))
+}
+
+fn counts(cursor: &NamedCursorReport) -> [(&'static str, Option<u64>); 4] {
+    let figures = cursor.figures;
+    [
+        ("Unread", figures.map(|it| it.unread)),
+        ("Pending", figures.map(|it| it.pending)),
+        ("Lost", figures.map(|it| it.lost)),
+        ("Dead", figures.map(|it| it.dead)),
+    ]
+}
+
+fn notices(cursor: &NamedCursorReport) -> Markup {
+    let figures = cursor.figures.unwrap_or_default();
+    let all = [
+        ("bad", figures.revivable, "dead message", "can be redriven."),
+        ("bad", figures.dead_waiting, "dead letter", "cannot leave yet. Does the dead-letter topic exist?"),
+        ("plain", figures.dead_without_record, "dead message", "left the log, and cannot be redriven."),
+        ("warn", figures.pending_without_record, "pending message", "left the log, and cannot be delivered again."),
+    ];
+    html! {
+        @for (tone, number, noun, words) in all {
+            @if number > 0 { p class={ "notice " (tone) } { b { (counted(number, noun)) } " " (words) } }
+        }
+    }
+}
+
+fn messages(request: &Request, cursor: &NamedCursorReport, peeked: &[CursorMessage]) -> Markup {
+    let rows = html! {
+        @for message in peeked.iter().take(MESSAGES) {
+            @let tone = match message.state {
+                CursorMessageState::Unread => "ready",
+                CursorMessageState::Pending => "unacknowledged",
+                CursorMessageState::Dead => "dead",
+            };
+            tr {
+                td.number { a href=(record_url(&cursor.topic, cursor.partition, message.offset)) { (message.offset) } }
+                td { (badge(tone, message.state.word())) }
+                td.name { (optional(message.consumer.clone())) }
+                (numbers(&[optional(message.deliveries.map(count))]))
+                @if let Some(record) = &message.record {
+                    td.time { (time(record.timestamp_ms)) }
+                    td.value {
+                        @if record.value.is_some() || record.headers.is_empty() { (nullable(record.value.as_deref())) }
+                        @else { @for header in &record.headers { code { (header.name) "=" (header.value) } " " } }
+                    }
+                } @else { td.faint colspan="2" { "The record has left the log." } }
+            }
+        }
+    };
+    let body = html! {
+        (table(&["#Offset", "State", "Consumer", "#Deliveries", "Written", "Value"], "No messages wait here.", rows))
+        p.pager {
+            @if request.given("from").is_some() { (button(&request.with(&[("from", "")]), "First")) }
+            @if let Some(next) = peeked.get(MESSAGES) {
+                (button(&request.with(&[("from", &next.offset.to_string())]), "Next"))
+            }
+        }
+    };
+    card("Messages", body)
+}
+
+fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
+    let mut listing = Listing::new(request, "consumers", ["Consumer", "#Pending", "Last asked"]);
+    let consumers =
+        listing.page(consumers, |it| [Key::text(&it.name), Key::number(it.pending), Key::number(it.seen_ms)]);
+    let rows = html! {
+        @for consumer in consumers {
+            tr {
+                td.name { (consumer.name) }
+                (numbers(&[count(consumer.pending)]))
+                td.time { (time(consumer.seen_ms)) }
+            }
+        }
+    };
+    card("Consumers", listing.table("No consumers found.", rows))
+}
+
+fn settings(cursor: &NamedCursorReport) -> Markup {
+    let rules: Vec<(String, String)> = cursor.rules.clone().into_iter().collect();
+    let body = html! {
+        @if rules.is_empty() { p.empty { "No rule is set." } } @else { (fields(&rules)) }
+        p.note { "The cursor reads " (link("topic", &cursor.topic)) "-" (cursor.partition) "." }
+    };
+    card("Rules", body)
+}

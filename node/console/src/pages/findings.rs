@@ -1,0 +1,144 @@
+//! What needs attention: findings and backlogs, the gravest first, and those of one kind folded into one row.
+
+use maud::{Markup, html};
+use node_core::monitor::{Backlog, Finding, Kind, Severity};
+
+use crate::request::Request;
+use crate::text::{count, counted, duration, node_url, sentence, url};
+use crate::widgets::{badge, button, card, paged};
+
+#[derive(Clone, Copy)]
+enum Item<'a> {
+    Finding(&'a Finding),
+    Backlog(&'a Backlog),
+}
+
+struct Words {
+    what: String,
+    advice: String,
+    link: Markup,
+}
+
+/// Nothing if there are neither findings nor backlogs.
+pub fn list(request: &Request, findings: &[Finding], backlogs: &[Backlog]) -> Markup {
+    let mut items: Vec<Item> = findings.iter().map(Item::Finding).chain(backlogs.iter().map(Item::Backlog)).collect();
+    items.sort_by_key(|item| item.kind().severity);
+    let Some(gravest) = items.first() else { return html! {} };
+
+    let mut kinds: Vec<Vec<Item>> = Vec::new();
+    for item in &items {
+        match kinds.iter_mut().find(|alike| alike[0].kind() == item.kind()) {
+            Some(alike) => alike.push(*item),
+            None => kinds.push(vec![*item]),
+        }
+    }
+
+    let body = html! {
+        p.badges.counts {
+            @for alike in items.chunk_by(|one, other| one.kind().severity == other.kind().severity) {
+                @let (tone, noun) = look(alike[0].kind());
+                (badge(tone, &counted(alike.len() as u64, noun)))
+            }
+        }
+        ul.findings {
+            @for alike in &kinds { @if let [one] = alike[..] { (one.row()) } @else { (folded(request, alike)) } }
+        }
+    };
+    card(if gravest.kind().severity == Severity::Note { "Worth knowing" } else { "Needs attention" }, body)
+}
+
+fn folded(request: &Request, alike: &[Item]) -> Markup {
+    let kind = alike[0].kind();
+    let (tone, noun) = look(kind);
+    let title = match (kind.name, kind.severity) {
+        ("dead_letters", _) => "queues hold dead letters",
+        ("group_behind", Severity::Note) => "groups are behind and have no consumer",
+        ("group_behind", _) => "groups are behind",
+        ("unacknowledged", _) => "queues have a message that stays unacknowledged",
+        ("unconsumed", _) => "queues have messages and no consumer",
+        ("node_down", _) => "nodes are down",
+        ("node_unready", _) => "nodes are not ready",
+        (other, _) => &format!("times: {}", other.replace('_', " ")),
+    };
+
+    let name = format!("{noun}-{}", kind.name);
+    let (shown, pager) = paged(request, &name, alike.len());
+    html! {
+        li class={ (tone) " folded" } id=(name) {
+            details open[kind.severity == Severity::Problem || request.given(&name).is_some()] {
+                summary { b { (count(alike.len())) " " (title) } }
+                ul { @for item in &alike[shown] { (item.row()) } }
+                (pager)
+            }
+        }
+    }
+}
+
+/// The tone and the noun of a kind's severity.
+fn look(kind: Kind) -> (&'static str, &'static str) {
+    match kind.severity {
+        Severity::Problem => ("bad", "problem"),
+        Severity::Warning => ("warn", "warning"),
+        Severity::Note => ("plain", "note"),
+    }
+}
+
+impl Item<'_> {
+    fn kind(self) -> Kind {
+        match self {
+            Self::Finding(finding) => finding.kind(),
+            Self::Backlog(backlog) => backlog.kind(),
+        }
+    }
+
+    fn row(self) -> Markup {
+        let Words { what, advice, link } = match self {
+            Self::Finding(one) => finding(one),
+            Self::Backlog(one) => backlog(one),
+        };
+        html! { li class=(look(self.kind()).0) { div { b { (what) } p { (advice) } } div.controls { (link) } } }
+    }
+}
+
+fn finding(finding: &Finding) -> Words {
+    let link = match finding {
+        Finding::NodeUnready { .. } | Finding::Leaderless { .. } | Finding::UnderReplicated { .. } => {
+            button("rafts?only=unwell", "Show partitions")
+        }
+        Finding::DiskLow { .. } => button("topics?sort=-Size", "Show topics"),
+        Finding::TwoReplicas { .. } | Finding::OneReplica { .. } => button("topics?sort=Replicas", "Show topics"),
+        Finding::Drained { node } => button(&node_url("undrain", node), "Undrain"),
+        _ => html! { @if let Some(node) = finding.node() { (button(&node_url("node", node), "Show node")) } },
+    };
+    Words { what: sentence(&finding.what()).trim_end_matches('.').to_owned(), advice: finding.advice(), link }
+}
+
+fn backlog(backlog: &Backlog) -> Words {
+    let to_queue =
+        |vhost: &str, queue: &str, label| button(&url("queue", &[("vhost", vhost), ("queue", queue)]), label);
+    match backlog {
+        Backlog::GroupBehind { group, lag, slowest } => Words {
+            what: format!("Group {group} is {} and {} behind", counted(lag.records, "record"), duration(lag.ms)),
+            advice: match slowest {
+                Some(client) => format!("The slowest consumer is {client}. Check it, or add consumers."),
+                None => "No consumer reads these records. Start one, or delete the group.".to_owned(),
+            },
+            link: button(&url("group", &[("group", group)]), "Show consumers"),
+        },
+        Backlog::DeadLetters { vhost, queue, messages } => Words {
+            what: format!("Queue {queue} holds {}", counted(*messages, "dead letter")),
+            advice: "See why they died, mend the cause, and redrive them.".to_owned(),
+            link: to_queue(vhost, queue, "See why"),
+        },
+        Backlog::Unacknowledged { vhost, queue, held_ms } => Words {
+            what: format!("A message of queue {queue} has been unacknowledged for {}", duration(*held_ms)),
+            advice: "Check the consumer that holds it. The message returns when that consumer disconnects.".to_owned(),
+            link: to_queue(vhost, queue, "Show holder"),
+        },
+        Backlog::Unconsumed { vhost, queue, messages } => Words {
+            what: format!("Queue {queue} has {} and no consumer", counted(*messages, "message")),
+            advice: "Start a consumer, or purge the queue.".to_owned(),
+            link: to_queue(vhost, queue, "Show queue"),
+        },
+    }
+}

@@ -1,0 +1,146 @@
+//! Consumer groups: offsets, the course of the lag, how partitions are shared, and who owns each.
+
+use maud::{Markup, html};
+use node_core::base::Gathered;
+use node_core::groups::{ConsumerGroup, PartitionLag};
+use node_core::monitor::{Lag, Subject, lags_by_member};
+
+use crate::failure::Result;
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::pictures::history;
+use crate::request::Request;
+use crate::text::{count, known, lag_records, lag_time, optional, rate, record_url, url};
+use crate::widgets::{ROWS, badge, button, card, figures, filter, incomplete, lag_cells, link, numbers};
+
+/// The style sheet has this many colours for members.
+const COLOURS: usize = 6;
+
+pub async fn list(request: &Request) -> Result<Page> {
+    let Gathered { rows: mut groups, lacks } = request.groups.gather_groups().await;
+    let matches = request.filter();
+    groups.retain(|group| matches(&group.group));
+
+    // The lag stands beside the name, where a narrow window shows it.
+    let heads = ["Group", "#Lag", "#Behind", "#Trend", "State", "#Members", "#Partitions"];
+    let mut listing = Listing::new(request, "page", heads);
+    let groups = listing.page(&groups, |group| {
+        let [records, age] = Key::lag(Lag::of(&group.partitions));
+        let [members, partitions] = [group.members.len(), group.partitions.len()].map(Key::number);
+        let growth = Key::rate(growth(&group.partitions));
+        [Key::text(&group.group), records, age, growth, Key::text(&group.state), members, partitions]
+    });
+
+    let rows = html! {
+        @for group in groups {
+            tr {
+                td { (link("group", &group.group)) }
+                (lag_cells(Lag::of(&group.partitions)))
+                (numbers(&[trend(&group.partitions)]))
+                td { (badge(if group.state == "Stable" { "good" } else { "plain" }, &group.state)) }
+                (numbers(&[group.members.len(), group.partitions.len()].map(count)))
+            }
+        }
+    };
+    let body = html! {
+        (incomplete(lacks.as_deref()))
+        div.card { (listing.table("No consumer groups found.", rows)) }
+    };
+    Ok(Page::live("groups", "Consumer groups", filter(request), body))
+}
+
+pub async fn one(request: &Request) -> Result<Page> {
+    let group = request.group().await?;
+    let charts = history(request, Subject::Group(group.group.clone()), "Lag").await;
+    let lag = Lag::of(&group.partitions);
+    let body = html! {
+        (figures(&[
+            ("Lag", lag_records(lag)),
+            ("Behind", lag_time(lag)),
+            ("Trend", trend(&group.partitions)),
+            ("Members", count(group.members.len())),
+            ("State", group.state.trim_end_matches("Rebalance").to_owned()),
+        ]))
+        (charts)
+        (members(request, &group))
+        (partitions(request, &group))
+    };
+    let actions = [("rebalance-group", "Rebalance"), ("reset-group", "Reset offsets"), ("delete-group", "Delete")];
+    let controls = html! { @for (page, label) in actions { (button(&url(page, &[("group", &group.group)]), label)) } };
+    Ok(Page::live("groups", &group.group, controls, body))
+}
+
+fn members(request: &Request, group: &ConsumerGroup) -> Markup {
+    let lags = lags_by_member(group);
+    let worst = lags.iter().map(|(_, lag)| *lag).max().filter(|lag| lag.is_slow());
+    let mut listing = Listing::new(request, "members", ["Client", "#Lag", "#Behind", "Partitions", "Host"]);
+    let lags = listing.page(lags.into_iter().enumerate(), |(_, (member, lag))| {
+        let [records, age] = Key::lag(*lag);
+        [Key::text(&member.client_id), records, age, Key::number(member.partitions), Key::text(&member.host)]
+    });
+
+    let rows = html! {
+        @for (index, (member, lag)) in lags {
+            tr {
+                td { (owner(group, index)) @if worst == Some(lag) { " " (badge("warn", "slowest")) } }
+                (lag_cells(lag))
+                td { span.badges {
+                    @for row in group.partitions.iter().filter(|row| row.owner.as_ref() == Some(&member.id)).take(ROWS) {
+                        span class={ "badge colour" (index % COLOURS) } title=(row.topic) { (row.partition) }
+                    }
+                    @if member.partitions > ROWS { "and " (member.partitions - ROWS) " more" }
+                } }
+                td { (member.host.trim_start_matches('/')) }
+            }
+        }
+    };
+    card("Members", listing.table("The group has no members.", rows))
+}
+
+fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
+    let largest = group.partitions.iter().filter_map(|row| row.lag).max().unwrap_or(0).max(1);
+    let member = |row: &PartitionLag| group.members.iter().position(|member| row.owner.as_ref() == Some(&member.id));
+    let mut listing =
+        Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "Owner", "#Committed", "#End", "", ""]);
+    let partitions = listing.page(&group.partitions, |row| {
+        let name = Key::text(&format!("{} {:010}", row.topic, row.partition));
+        let [records, age] = Key::lag(Lag::of(std::slice::from_ref(*row)));
+        let owner = member(row).map_or(Key::Unknown, |index| Key::text(&group.members[index].client_id));
+        [name, records, age, owner, Key::known(row.committed), Key::known(row.end), Key::Unknown, Key::Unknown]
+    });
+
+    let rows = html! {
+        @for row in partitions {
+            tr {
+                td { (link("topic", &row.topic)) "-" (row.partition) }
+                (lag_cells(Lag::of(std::slice::from_ref(row))))
+                td { @if let Some(index) = member(row) { (owner(group, index)) } @else { span.faint { "nobody" } } }
+                (numbers(&[optional(row.committed.map(count)), known(row.end.map(count))]))
+                @if let (Some(lag), Some(end)) = (row.lag, row.end) {
+                    td { progress aria-label="Lag beside the largest" value=(lag) max=(largest) {} }
+                    td.number {
+                        @if lag > 0 { a href=(record_url(&row.topic, row.partition, end - lag)) { "Next record" } }
+                    }
+                } @else { td.faint colspan="2" { "The leader does not answer." } }
+            }
+        }
+    };
+    card("Partitions", listing.table("The group reads no partitions.", rows))
+}
+
+fn owner(group: &ConsumerGroup, index: usize) -> Markup {
+    let member = &group.members[index];
+    html! { span class={ "member colour" (index % COLOURS) } title=(member.id) { (member.client_id) } }
+}
+
+fn growth(rows: &[PartitionLag]) -> Option<f64> {
+    rows.iter().map(|row| row.growth_per_second).sum()
+}
+
+fn trend(rows: &[PartitionLag]) -> String {
+    known(growth(rows).map(|growth| match growth {
+        0.05.. => format!("↑ {}/s", rate(growth)),
+        ..-0.05 => format!("↓ {}/s", rate(-growth)),
+        _ => "steady".to_owned(),
+    }))
+}

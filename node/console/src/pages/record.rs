@@ -1,0 +1,190 @@
+//! One record: its body as JSON, text or hex, its deaths, how each protocol sees it, and its body as a file.
+
+use std::sync::Arc;
+
+use axum::BoxError;
+use axum::body::Body;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::IntoResponse;
+use maud::{Markup, html};
+use model::controller::Topic;
+use node_core::access::{Permit, Read};
+use node_core::config::units::{SeekTo, Whence};
+use node_core::log::RecordView;
+use node_core::rooms::Rooms;
+use serde_json::Value;
+
+use super::browse::{controls, turn};
+use crate::body;
+use crate::failure::{Failure, Result};
+use crate::frame::Page;
+use crate::records::{death, nullable};
+use crate::request::Request;
+use crate::text::{bytes, count, optional, queue_url, reason, record_url, time, url};
+use crate::widgets::{button, card, fields, incomplete, numbers, queue_link, table};
+
+/// The bytes that are read for the page; as many as a [`RecordView`] has.
+const SHOWN_BYTES: usize = 64 << 10;
+/// A hex dump is almost five times as long as its bytes.
+const HEX_BYTES: usize = 16 << 10;
+const DEATHS: &str = "header x-death";
+
+pub async fn page(request: &Request) -> Result<Page> {
+    let topic = request.readable_topic()?;
+    let (index, mut record) = find(request, &topic).await?;
+    let (value, state) = tokio::join!(
+        request.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
+        request.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
+    );
+    let image = request.image();
+    let queue = image.queue_of_topic(topic.id);
+
+    let deaths = take_deaths(&mut record);
+    let mut kafka = vec![
+        ("timestamp".to_owned(), format!("{} ({})", time(record.timestamp_ms), record.timestamp_ms)),
+        ("key".to_owned(), record.key.clone().unwrap_or_else(|| "null".to_owned())),
+    ];
+    kafka.extend(record.headers.iter().map(|header| (format!("header {}", header.name), header.value.clone())));
+    let amqp: Vec<_> = record.amqp.iter().map(|field| (field.name.clone(), field.value.clone())).collect();
+
+    let body = html! {
+        @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
+        @if let Err(error) = &value { (incomplete(Some(&format!("the body is shown as text only: {error}")))) }
+        (body_card(&topic, &record, value.as_deref().ok(), request.text("view")))
+        @if let Some(deaths) = deaths { (death_table(request, queue.map(|queue| &*queue.vhost), &deaths)) }
+        div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&amqp))) }
+    };
+
+    let partition = record.partition.to_string();
+    let beside = |side, place: i64, label| {
+        let query = [("topic", &*topic.name), ("partition", &partition), (side, &place.to_string())];
+        button(&url("record", &query), label)
+    };
+    let controls = html! {
+        @if let Ok(state) = state {
+            @if state.start < record.offset { (beside("older", record.offset, "Older")) }
+            @if record.offset + 1 < state.end { (beside("newer", record.offset + 1, "Newer")) }
+        }
+        (controls(request, "records", "Browse"))
+        @if let Some(queue) = queue { (button(&queue_url("queue", queue), "Queue")) }
+    };
+    Ok(Page::still("topics", &format!("{}-{partition}, offset {}", topic.name, record.offset), controls, body))
+}
+
+/// The whole body, byte for byte. The media type never follows the record's own, so no browser runs what it gets.
+pub async fn download(request: &Request) -> Result<Page> {
+    let topic = request.readable_topic()?;
+    let (index, RecordView { partition, offset, value_bytes, .. }) = find(request, &topic).await?;
+
+    let source = (Rooms::clone(request), request.caller.clone(), Arc::clone(&topic));
+    let parts = futures::stream::try_unfold(0, move |from| {
+        let (rooms, caller, topic) = source.clone();
+        async move {
+            if from as u64 >= value_bytes {
+                return Ok::<_, BoxError>(None);
+            }
+            // A right may end during a long download.
+            let topic = rooms.access.authorize(&caller, Read, topic)?;
+            let part = rooms.log.value(&topic, index, offset, from, usize::MAX).await?;
+            let next = from + part.len();
+            Ok((next > from).then_some((part, next)))
+        }
+    });
+
+    // The declared length tells the browser of a download that breaks off. A topic's name needs no quoting.
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (CONTENT_DISPOSITION, format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", topic.name)),
+        (CONTENT_LENGTH, value_bytes.to_string()),
+    ];
+    Ok(Page::file((headers, Body::from_stream(parts)).into_response()))
+}
+
+/// The record at `offset`, or the nearest one that is `older` or `newer` than a place: compaction leaves gaps.
+async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(usize, RecordView)> {
+    let partition = request.number("partition")?.unwrap_or(0);
+    let mut offset = request.number("offset")?.unwrap_or(0);
+    if let Some((towards, place)) = turn(request) {
+        let mut found = request.log.browse(topic, Some(partition), place, towards, 1).await?;
+        if let Some(failure) = found.failure {
+            return Err(failure.into());
+        }
+        offset = found.records.pop().ok_or_else(|| Failure::missing("further record beside offset", place))?.offset;
+    }
+
+    let record = request.log.record(topic, partition, offset).await?;
+    Ok((partition, record))
+}
+
+/// `value` is the start of the body; a leader of an older build does not give it.
+fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, wanted: &str) -> Markup {
+    let title = format!("Body, {}", bytes(record.value_bytes));
+    let (Some(text), Some(value)) = (&record.value, value) else {
+        return card(&title, html! { pre { (nullable(record.value.as_deref())) } });
+    };
+
+    let is_cut = record.value_bytes > value.len() as u64;
+    let json = if is_cut { None } else { body::json(value) };
+    let views: &[&str] = if json.is_some() { &["JSON", "Text", "Hex"] } else { &["Text", "Hex"] };
+    let fitting = if body::is_text(value, is_cut) { views[0] } else { "Hex" };
+    let view = if views.contains(&wanted) { wanted } else { fitting };
+    let (content, most) = match (view, json) {
+        ("JSON", Some(json)) => (json, SHOWN_BYTES),
+        ("Hex", _) => (body::hex(&value[..value.len().min(HEX_BYTES)]), HEX_BYTES),
+        _ => (text.clone(), SHOWN_BYTES),
+    };
+
+    let here = record_url(&topic.name, record.partition, record.offset);
+    let body = html! {
+        div.toolbar {
+            p.tabs { @for name in views { a href={ (here) "&view=" (name) } aria-current=(*name == view) { (name) } } }
+            button.copy { "Copy" }
+            a.button href=(here.replacen("record", "download", 1)) download { "Download" }
+        }
+        pre.hex[view == "Hex"] { code { (content) } }
+        @if record.value_bytes > most as u64 {
+            p.note { "These are the first " (bytes(most as u64)) ". The download has all." }
+        }
+    };
+    card(&title, body)
+}
+
+/// Takes the header `x-death` out of the record's fields, unless it is cut or is not what a broker writes.
+fn take_deaths(record: &mut RecordView) -> Option<Vec<Value>> {
+    let index = record.amqp.iter().position(|field| field.name == DEATHS)?;
+    let deaths: Vec<Value> = serde_json::from_str(&record.amqp[index].value).ok()?;
+    if !deaths.iter().all(|death| death["queue"].is_string() && death["reason"].is_string()) {
+        return None;
+    }
+    record.amqp.remove(index);
+    Some(deaths)
+}
+
+/// An entry of `x-death` counts the deaths of one queue and reason, and describes the first of them.
+fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Markup {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let rows = html! {
+        @for death in deaths {
+            @let queue = text(&death["queue"]);
+            @let keys: Vec<_> = death["routing-keys"].as_array().into_iter().flatten().map(text).collect();
+            tr {
+                td.name { @match vhost.and_then(|vhost| request.queues.queue(vhost, &queue)) {
+                    Some(queue) => { (queue_link(&queue)) }
+                    None => { (queue) }
+                } }
+                td.notes {
+                    p { (reason(&text(&death["reason"]))) }
+                    @if let Some(ms) = death["original-expiration"].as_str() { p.faint { "expiration " (ms) " ms" } }
+                }
+                (numbers(&[optional(death["count"].as_u64().map(count))]))
+                td.time { (optional(death["time"].as_i64().map(|seconds| time(seconds.saturating_mul(1_000))))) }
+                td { @match death["exchange"].as_str() {
+                    Some("") => { span.faint { "default" } }
+                    other => { (other.unwrap_or_default()) }
+                } }
+                td { (keys.join(", ")) }
+            }
+        }
+    };
+    card("Deaths", table(&["Queue", "Reason", "#Times", "First", "Exchange", "Routing keys"], "", rows))
+}

@@ -1,0 +1,212 @@
+//! Topics with their partitions, readers and configs.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use model::GroupId;
+use model::controller::{Partition, Source, Topic};
+use node_core::config::units::{SeekTo, Whence};
+use node_core::groups::ConsumerGroup;
+use node_core::log::LogState;
+use node_core::monitor::{Lag, Subject};
+
+use crate::failure::Result;
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::pictures::history;
+use crate::request::Request;
+use crate::settings;
+use crate::text::{ABSENT, bytes, count, known, lag_records, optional, url};
+use crate::widgets::{
+    ROWS, badge, button, card, cursor_link, fields, filter, incomplete, lag_cells, leader, link, numbers, queue_link,
+};
+
+/// The groups named beside a topic in the list.
+const READERS_MAX: usize = 3;
+
+type States = BTreeMap<GroupId, LogState>;
+
+pub async fn list(request: &Request) -> Result<Page> {
+    let image = request.image();
+    let matches = request.filter();
+    let mut topics: Vec<&Topic> =
+        image.topics.values().map(|topic| &**topic).filter(|it| !it.is_internal() && matches(&it.name)).collect();
+    let heads = ["Topic", "=Read by", "#Partitions", "#Replicas", "#Offsets", "#Size"];
+    let mut listing = Listing::new(request, "page", heads);
+
+    // The leaders are asked about all topics only if their figures decide the order.
+    let needs_all = matches!(listing.sorted_by(), "Offsets" | "Size");
+    if !needs_all {
+        topics = listing.page(topics, |topic| keys(topic, &States::new()));
+    }
+    let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
+    let (states, groups) =
+        tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.gather_groups());
+    if needs_all {
+        topics = listing.page(topics, |topic| keys(topic, &states));
+    }
+
+    let rows = html! {
+        @for topic in topics {
+            @let readers = readers(&groups.rows, topic);
+            tr {
+                td { (link("topic", &topic.name)) }
+                td {
+                    @if let Some(queue) = image.queue_of_topic(topic.id) { div { "queue " (queue_link(queue)) } }
+                    @for (group, lag) in readers.iter().take(READERS_MAX) {
+                        div { "group " (link("group", group)) span.faint { " lag " (lag_records(*lag)) } }
+                    }
+                    @if readers.len() > READERS_MAX { "and " (readers.len() - READERS_MAX) " more" }
+                }
+                (numbers(&[
+                    count(topic.partitions.len()),
+                    known(replication(topic).map(count)),
+                    known(sum(topic, &states, offsets).map(count)),
+                    known(sum(topic, &states, |state| state.bytes).map(bytes)),
+                ]))
+            }
+        }
+    };
+    let body = html! {
+        (incomplete(groups.lacks.as_deref()))
+        div.card { (listing.table("No topics found.", rows)) }
+    };
+    Ok(Page::live("topics", "Topics", html! { (filter(request)) (button("create-topic", "Create topic")) }, body))
+}
+
+fn keys(topic: &Topic, states: &States) -> [Key; 6] {
+    [
+        Key::text(&topic.name),
+        Key::Unknown,
+        Key::number(topic.partitions.len()),
+        Key::known(replication(topic)),
+        Key::known(sum(topic, states, offsets)),
+        Key::known(sum(topic, states, |state| state.bytes)),
+    ]
+}
+
+fn replication(topic: &Topic) -> Option<usize> {
+    topic.partitions.first().map(|placed| placed.wanted().count())
+}
+
+fn offsets(state: &LogState) -> u64 {
+    state.end.abs_diff(state.start)
+}
+
+/// `None` unless all leaders have answered.
+fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u64> {
+    topic.partitions.iter().map(|placed| states.get(&placed.group).map(figure)).sum()
+}
+
+pub async fn one(request: &Request) -> Result<Page> {
+    let topic = request.topic()?;
+    let image = request.image();
+    let queue = image.queue_of_topic(topic.id);
+    let (charts, partitions, groups, named, stats) = tokio::join!(
+        history(request, Subject::of_topic(&image, topic.id), "Backlog"),
+        partitions(request, &topic),
+        request.groups.gather_groups(),
+        request.queues.gather_cursors(&request.caller, Some(&topic)),
+        async { request.queues.queue_stats(queue?).await },
+    );
+    let mut listing = Listing::new(request, "readers", ["Cursor", "#Lag", "#Behind"]);
+    let readers = listing.page(readers(&groups.rows, &topic), |(group, lag)| {
+        let [records, age] = Key::lag(*lag);
+        [Key::text(group), records, age]
+    });
+    let cursors = html! {
+        @if let Some(queue) = queue.filter(|queue| !queue.is_stream()) {
+            @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
+            tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), ABSENT.to_owned()])) }
+        }
+        @for (group, lag) in &readers { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
+        @for cursor in named.rows.iter().take(ROWS) {
+            tr {
+                td { "cursor " (cursor_link(cursor)) span.faint { " of partition " (cursor.partition) } }
+                (lag_cells(Lag::of_cursor(cursor)))
+            }
+        }
+    };
+    let is_whole = groups.lacks.is_none() && named.lacks.is_none();
+    let empty = if is_whole { "No group, cursor or queue reads this topic." } else { "No reader is known." };
+    let body = html! {
+        (incomplete(groups.lacks.as_deref()))
+        (charts)
+        div.pair { (card("Read by", listing.table(empty, cursors))) (configs(request, &topic)) }
+        (partitions)
+    };
+    let pages = [
+        ("records", "Browse"),
+        ("tail", "Live tail"),
+        ("cursors", "Cursors"),
+        ("produce", "Produce"),
+        ("configure-topic", "Configure"),
+        ("delete-topic", "Delete"),
+    ];
+    let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
+    Ok(Page::live("topics", &topic.name, controls, body))
+}
+
+fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)> {
+    let reader = |group: &'a ConsumerGroup| {
+        let mut by_topic = group.partitions.chunk_by(|one, other| one.topic == other.topic);
+        Some((group.group.as_str(), Lag::of(by_topic.find(|rows| rows[0].topic == topic.name)?)))
+    };
+    groups.iter().filter_map(reader).collect()
+}
+
+async fn partitions(request: &Request, topic: &Topic) -> Markup {
+    let logs = topic.partitions.iter().map(|placed| placed.group).collect();
+    let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
+    let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
+    let partitions = listing.page(topic.partitions.iter().enumerate(), |(index, placed)| {
+        let state = states.get(&placed.group);
+        [
+            Key::number(*index),
+            Key::known(request.leader(placed.group).node.map(|node| node.0)),
+            Key::Unknown,
+            Key::known(state.map(|state| state.start)),
+            Key::known(state.map(|state| state.end)),
+            Key::known(state.map(|state| state.bytes)),
+        ]
+    });
+
+    let rows = html! {
+        @for (index, placed) in partitions {
+            @let state = states.get(&placed.group);
+            tr {
+                td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
+                td { (leader(request.leader(placed.group).node)) }
+                td { (replicas(request, placed)) }
+                (numbers(&[
+                    known(state.map(|state| count(state.start))),
+                    known(state.map(|state| count(state.end))),
+                    known(state.map(|state| bytes(state.bytes))),
+                ]))
+            }
+        }
+    };
+    card("Partitions", listing.table("", rows))
+}
+
+fn replicas(request: &Request, placed: &Partition) -> Markup {
+    let behind = request.cluster.behind(placed.group);
+    html! {
+        span.badges { @for node in placed.nodes() {
+            @if !request.is_alive(node) { (badge("bad", &format!("{node} down"))) }
+            @else if behind.contains(&node) { (badge("warn", &format!("{node} behind"))) }
+            @else { (badge("good", &node.to_string())) }
+        } }
+    }
+}
+
+fn configs(request: &Request, topic: &Topic) -> Markup {
+    let mut main = Vec::new();
+    let mut others = Vec::new();
+    for config in request.image().describe_topic(topic, Some(request.node_id()), &Default::default()) {
+        let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
+        let list = if is_main { &mut main } else { &mut others };
+        list.push((config.name.to_owned(), optional(config.value.map(|value| settings::config(config.name, &value)))));
+    }
+    card("Configs", html! { (fields(&main)) details { summary { "Other defaults" } (fields(&others)) } })
+}

@@ -1,0 +1,95 @@
+//! Virtual hosts and their policies.
+
+use maud::{Markup, html};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::request::Request;
+use crate::settings::{self, argument};
+use crate::text::{count, url};
+use crate::widgets::{button, filter, narrowed, numbers};
+
+pub fn list(request: &Request) -> Page {
+    let image = request.image();
+    let matches = request.filter();
+    let vhosts = image.topology.vhosts.iter().filter(|(name, _)| matches(name));
+    let vhosts = vhosts.map(|(name, it)| (&**name, it, [it.queues.len(), it.exchanges.len(), it.policies.len()]));
+
+    let heads = ["Virtual host", "#Queues", "#Exchanges", "#Policies", "=Description", ""];
+    let mut listing = Listing::new(request, "page", heads);
+    let vhosts = listing.page(vhosts, |(name, _, counts)| {
+        let [queues, exchanges, policies] = counts.map(Key::number);
+        [Key::text(name), queues, exchanges, policies, Key::Unknown, Key::Unknown]
+    });
+    let rows = html! {
+        @for (name, vhost, counts) in vhosts {
+            tr {
+                td.name { (name) }
+                @for (page, number) in ["queues", "exchanges", "policies"].into_iter().zip(counts) {
+                    td.number { a href=(url(page, &[("in", name)])) { (count(number)) } }
+                }
+                td { (vhost.metadata.description) }
+                td.number {
+                    @if name != DEFAULT_VHOST { a href=(url("delete-vhost", &[("vhost", name)])) { "Delete" } }
+                }
+            }
+        }
+    };
+
+    let controls = html! { (filter(request)) (button("create-vhost", "Create virtual host")) };
+    Page::live(
+        "vhosts",
+        "Virtual hosts",
+        controls,
+        html! { div.card { (listing.table("No virtual hosts found.", rows)) } },
+    )
+}
+
+pub fn policies(request: &Request) -> Page {
+    let matches = request.filter();
+    let mut reports = request.queues.policy_reports();
+    reports.retain(|report| matches(&report.policy.name) && request.shows_vhost(&report.policy.vhost));
+
+    let heads = ["Policy", "Pattern", "=Definition", "Applies to", "#Priority", "#Queues", ""];
+    let mut listing = Listing::new(request, "page", heads);
+    let reports = listing.page(reports, |PolicyReport { policy, queues, .. }| {
+        let [name, pattern, apply_to] = [&policy.name, &policy.pattern, &policy.apply_to].map(|text| Key::text(text));
+        [name, pattern, Key::Unknown, apply_to, Key::number(policy.priority), Key::number(*queues), Key::Unknown]
+    });
+    let rows = html! {
+        @for PolicyReport { policy, queues, .. } in &reports {
+            tr {
+                td.name { (policy.name) @if policy.vhost != DEFAULT_VHOST { span.faint { " in " (policy.vhost) } } }
+                td { code { (policy.pattern) } }
+                td.notes { @for (name, value) in &policy.definition {
+                    p { code { (name) "=" (argument(ArgumentsOf::Policy, name, value)) } }
+                } }
+                td { (policy.apply_to) }
+                (numbers(&[policy.priority.to_string(), count(*queues)]))
+                td.number { (links(policy)) }
+            }
+        }
+    };
+
+    let body = html! {
+        (narrowed(request, "in", "Only the virtual host"))
+        div.card { (listing.table("No policies found. A policy configures all queues whose names match.", rows)) }
+    };
+    let create = button(&url("set-policy", &[("vhost", request.text("in"))]), "Create policy");
+    Page::live("policies", "Policies", html! { (filter(request)) (create) }, body)
+}
+
+/// The link to the form carries the policy as that form's inputs.
+fn links(policy: &PolicyDeclaration) -> Markup {
+    let priority = policy.priority.to_string();
+    let inputs = settings::policy_inputs(&policy.definition);
+    let mut query = vec![("vhost", &*policy.vhost), ("name", &policy.name), ("pattern", &policy.pattern)];
+    query.extend([("apply-to", &*policy.apply_to), ("priority", &priority)]);
+    query.extend(inputs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    html! {
+        a href=(url("set-policy", &query)) { "Change" } " · "
+        a href=(url("delete-policy", &[("vhost", &policy.vhost), ("policy", &policy.name)])) { "Delete" }
+    }
+}

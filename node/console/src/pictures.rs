@@ -1,0 +1,130 @@
+//! Charts of a history, the strip of a cursor, and the picture of bindings.
+
+use maud::{Markup, html};
+use model::exchange::{Binding, Destination};
+use node_core::monitor::{Point, Span, Subject};
+use node_core::queues::{CursorView, StateCounts};
+use sha2::{Digest, Sha256};
+
+use super::request::Request;
+use super::text::{at_least, count, known, rate, url};
+use super::widgets::badge;
+
+/// In the order of `PeekState`; also classes of the style sheet.
+pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
+
+/// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
+pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
+    let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
+    let series = request.monitor.history(subject, span).await;
+    let is_last_partial = series.is_partial && request.monitor.lacks_leader();
+    let step = span.step_ms() / 1_000;
+    let line = |colour: usize, label: &str, figure: fn(&Point) -> f32| {
+        let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", figure(point))).collect();
+        let last = series.points.last().map(|point| rate(figure(point).into()).trim_end_matches(".0").to_owned());
+        let last = if is_last_partial { last.map(at_least) } else { last };
+        html! { span class={ "line line" (colour) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
+    };
+    let chart = |title: &str, lines: Markup| {
+        html! {
+            figure data-first=(series.first * step) data-step=(step) {
+                figcaption { h2 { (title) } (lines) }
+                div.plot role="img" aria-label={ (title) " over time" } hx-morph-skip {}
+            }
+        }
+    };
+    html! {
+        section #history .card aria-label="History" {
+            (chart(waiting, line(2, "records", |point| point.waiting)))
+            (chart("Records per second", html! {
+                (line(0, "written", |point| point.written))
+                (line(1, "consumed", |point| point.consumed))
+            }))
+            p.spans {
+                @if series.is_partial { span { "Incomplete: a node or a leader did not answer, so figures may be too low." } }
+                @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
+                    a href=(request.with(&[("span", value)])) aria-current=(choice == span) { (label) }
+                }
+            }
+        }
+    }
+}
+
+/// Each stretch of the log is a column, divided by the states of its messages.
+pub fn strip(request: &Request, cursor: &CursorView) -> Markup {
+    let (Some(first), Some(last)) = (cursor.strip.first(), cursor.strip.last()) else {
+        return html! { p.empty { "The log is empty." } };
+    };
+    html! {
+        div.strip role="img" aria-label="The states of the messages along the log" {
+            @for stretch in &cursor.strip {
+                a href=(request.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
+                    title={ "Offsets " (stretch.from) " to " (stretch.end - 1) } {
+                    (column(stretch.states))
+                }
+            }
+        }
+        p.scale {
+            span {
+                "offset " (first.from)
+                @if first.from > cursor.start { ", after " (count(first.from - cursor.start)) " settled" }
+            }
+            span.badges { @for state in STATES { (badge(state, state)) } }
+            span { "end " (last.end) }
+        }
+    }
+}
+
+fn column(counts: StateCounts) -> Markup {
+    let StateCounts { ready, unacked, delayed, dead, settled } = counts;
+    let heights = [ready, unacked, delayed, dead, settled];
+    html! {
+        svg viewBox={ "0 0 1 " (heights.iter().sum::<u32>()) } preserveAspectRatio="none" {
+            @for (index, height) in heights.iter().enumerate().filter(|(_, height)| **height > 0) {
+                rect class=(STATES[index]) y=(heights[..index].iter().sum::<u32>()) width="1" height=(height) {}
+            }
+        }
+    }
+}
+
+/// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind.
+pub fn bindings(vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
+    let node = |kind: &str, name: &str| {
+        html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (name) } }
+    };
+    html! {
+        @for from_one in bindings.chunk_by(|one, other| one.source == other.source) {
+            div.tree {
+                (node("exchange", &from_one[0].source))
+                ul { @for binding in from_one {
+                    li {
+                        span.edge { code {
+                            (binding.key)
+                            @for (name, value) in binding.arguments.iter() { " " (name) "=" (value) }
+                        } }
+                        @match &binding.destination {
+                            Destination::Queue(name) => { (node("queue", name)) }
+                            Destination::Exchange(name) => { (node("exchange", name)) }
+                        }
+                        @if can_unbind { a.unbind href=(unbind_url(vhost, binding)) { "Unbind" } }
+                    }
+                } }
+            }
+        }
+    }
+}
+
+fn unbind_url(vhost: &str, binding: &Binding) -> String {
+    let kind = if matches!(binding.destination, Destination::Exchange(_)) { "exchange" } else { "" };
+    let ends = [("exchange", &*binding.source), ("kind", kind), ("destination", binding.destination.name())];
+    let rest = [("vhost", vhost), ("key", &binding.key), ("digest", &arguments_digest(binding))];
+    url("unbind", &[ends, rest].concat())
+}
+
+/// Names a binding's arguments in a link, where they would lose their types and might not fit. Empty without arguments.
+pub fn arguments_digest(binding: &Binding) -> String {
+    if binding.arguments.is_empty() {
+        return String::new();
+    }
+    Sha256::digest(format!("{:?}", binding.arguments)).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}

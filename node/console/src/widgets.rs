@@ -1,0 +1,143 @@
+//! The pieces that pages are made of.
+
+use std::ops::Range;
+
+use maud::{Markup, Render, html};
+use model::NodeId;
+use model::balance::Move;
+use model::controller::topology::{DEFAULT_VHOST, Queue};
+use node_core::cursors::NamedCursorReport;
+use node_core::monitor::Lag;
+
+use super::request::Request;
+use super::text::{bytes, count, cursor_url, lag_records, lag_time, nodes, queue_url, sentence, url};
+
+/// The rows of one page of a table.
+pub const ROWS: usize = 50;
+
+pub fn card(title: &str, body: Markup) -> Markup {
+    html! { section.card aria-label=(title) { h2 { (title) } (body) } }
+}
+
+/// Large figures, each with its label.
+pub fn figures(figures: &[(&str, String)]) -> Markup {
+    html! { dl.figures { @for (label, value) in figures { div { dt { (label) } dd { (value) } } } } }
+}
+
+pub fn fields(fields: &[(impl Render, String)]) -> Markup {
+    html! { dl.fields { @for (name, value) in fields { dt { (name) } dd { (value) } } } }
+}
+
+/// A head that begins with `#` stands above numbers. Without rows, the text `empty` is shown.
+pub fn table(heads: &[&str], empty: &str, rows: Markup) -> Markup {
+    if rows.0.is_empty() {
+        return html! { p.empty { (empty) } };
+    }
+    html! {
+        div.table { table {
+            thead { tr { @for head in heads { th.number[head.starts_with('#')] { (head.trim_start_matches('#')) } } } }
+            tbody { (rows) }
+        } }
+    }
+}
+
+/// Cells of numbers.
+pub fn numbers(numbers: &[String]) -> Markup {
+    html! { @for number in numbers { td.number.faint[number == "0"] { (number) } } }
+}
+
+/// The rows of the page that the parameter `name` chooses, and links to the pages beside it.
+pub fn paged(request: &Request, name: &str, total: usize) -> (Range<usize>, Markup) {
+    let last = total.div_ceil(ROWS).max(1);
+    let page = request.text(name).parse().unwrap_or(1_usize).clamp(1, last);
+    let rows = (page - 1) * ROWS..total.min(page * ROWS);
+    let turn = |page: usize, label| button(&request.with(&[(name, &page.to_string())]), label);
+    let pager = html! {
+        @if last > 1 {
+            p.pager {
+                span { (count(rows.start + 1)) " to " (count(rows.end)) " of " (count(total)) }
+                @if page > 1 { (turn(page - 1, "Previous")) }
+                @if page < last { (turn(page + 1, "Next")) }
+            }
+        }
+    };
+    (rows, pager)
+}
+
+/// The box that filters a page's list.
+pub fn filter(request: &Request) -> Markup {
+    html! {
+        form #filter role="search" action=(request.page) hx-morph-skip {
+            @for (name, value) in &request.query {
+                @if name != "q" && name != "page" { input type="hidden" name=(name) value=(value); }
+            }
+            input type="search" name="q" value=(request.text("q")) placeholder="Filter by name" aria-label="Filter";
+        }
+    }
+}
+
+pub fn button(url: &str, label: &str) -> Markup {
+    html! { a.button href=(url) { (label) } }
+}
+
+/// `tone` is a class of the style sheet: `good`, `warn`, `bad`, `plain`, or a message's state.
+pub fn badge(tone: &str, text: &str) -> Markup {
+    html! { span class={ "badge " (tone) } { (text) } }
+}
+
+pub fn problem(message: &str) -> Markup {
+    html! { p.notice.bad role="alert" { (sentence(message)) } }
+}
+
+/// Says what the page's list lacks, if anything.
+pub fn incomplete(lacks: Option<&str>) -> Markup {
+    html! { @if let Some(lacks) = lacks { p.notice.warn { (sentence(lacks)) } } }
+}
+
+/// Says that the parameter `name` narrows the page, if it does.
+pub fn narrowed(request: &Request, name: &str, words: &str) -> Markup {
+    html! {
+        @if let Some(value) = request.given(name) {
+            p.notice.plain { (words) " " b { (value) } ". " a href=(request.with(&[(name, "")])) { "Show all" } }
+        }
+    }
+}
+
+/// A link to the topic or group of this name.
+pub fn link(kind: &str, name: &str) -> Markup {
+    html! { a.name href=(url(kind, &[(kind, name)])) { (name) } }
+}
+
+pub fn queue_link(queue: &Queue) -> Markup {
+    html! {
+        a.name href=(queue_url("queue", queue)) { (queue.name) }
+        @if queue.vhost != DEFAULT_VHOST { span.faint { " in " (queue.vhost) } }
+    }
+}
+
+pub fn cursor_link(cursor: &NamedCursorReport) -> Markup {
+    html! { a.name href=(cursor_url("cursor", cursor)) { (cursor.name) } }
+}
+
+pub fn leader(node: Option<NodeId>) -> Markup {
+    node.map_or_else(|| badge("bad", "no leader"), |node| badge("plain", &format!("node {node}")))
+}
+
+/// The cells of a lag in records and in time.
+pub fn lag_cells(lag: Lag) -> Markup {
+    html! { (numbers(&[lag_records(lag)])) td.number.slow[lag.is_slow()] { (lag_time(lag)) } }
+}
+
+/// The first moves of a plan or an operation.
+pub fn moves(moves: &mut dyn Iterator<Item = &Move>) -> Markup {
+    let rows = html! {
+        @for one in moves.take(ROWS) {
+            tr {
+                td { (link("topic", &one.topic)) "-" (one.index) }
+                td { (nodes(&one.from)) " → " (nodes(&one.to)) }
+                (numbers(&[bytes(one.bytes)]))
+            }
+        }
+    };
+    table(&["Partition", "Nodes, leader first", "#To copy"], "No partition moves.", rows)
+}

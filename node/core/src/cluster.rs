@@ -1,0 +1,114 @@
+//! The cluster as a whole: membership, commands to the controller, leaderships, moves of replicas, settings, and
+//! reports for operators. Never reads or appends records, and knows neither consumer groups nor queues.
+mod auto_create;
+pub mod bootstrap;
+mod channels;
+mod configs;
+mod connections;
+mod control;
+mod digests;
+pub(crate) mod failover;
+mod features;
+mod fleet;
+mod health_log;
+mod keep;
+mod leadership;
+mod leaving;
+mod node_state;
+mod operations;
+pub mod outcome;
+mod questions;
+mod readiness;
+mod replicas;
+mod rules;
+mod security;
+mod topics;
+mod two_replicas;
+mod types;
+mod view;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use model::controller::Image;
+use model::controller::security::{Operation, Resource, Right};
+
+use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
+use crate::base::Base;
+use crate::throttle::Throttle;
+
+pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+pub use crate::peer::questions::{Channels, ConnectionReport, Member, NodeState, Quorum};
+pub use auto_create::{TokenBucket, random_topic_id};
+pub use channels::ListedChannel;
+pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
+pub use connections::{Connected, Registered};
+pub use digests::Difference;
+pub use features::{FeatureChange, FeatureReport};
+pub use leadership::Unmoved;
+pub use leaving::Taken;
+pub use operations::NotBegun;
+pub use rules::{Decision, MissingRight};
+pub use security::{NotSecured, Secured, Switch, Throw};
+pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
+pub use types::*;
+
+/// This node's handle on the cluster; cheap to clone.
+#[derive(Clone)]
+pub struct Cluster(Arc<Inner>);
+
+/// The cluster in the hands of a caller that may change its nodes, leaders and replicas.
+pub type Operating = Permit<Alter, Cluster>;
+
+struct Inner {
+    base: Arc<Base>,
+    access: Access,
+    control: control::Control,
+    pending_topics: auto_create::PendingTopics,
+    connections: connections::Connections,
+    differences: digests::Differences,
+    progress: readiness::Progress,
+    /// Throttles the log lines about refused messages.
+    nacks: Throttle,
+}
+
+impl Cluster {
+    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
+        let pending_topics = auto_create::PendingTopics::new();
+        let connections = connections::Connections::new(base.config.limits.connections_max);
+        Self(Arc::new(Inner {
+            base,
+            access,
+            control: control::Control::default(),
+            pending_topics,
+            connections,
+            differences: digests::Differences::default(),
+            progress: readiness::Progress::default(),
+            nacks: Throttle::default(),
+        }))
+    }
+
+    pub fn access(&self) -> &Access {
+        &self.0.access
+    }
+
+    /// # Errors
+    /// The caller may not alter the cluster.
+    pub fn operated_by(&self, caller: &Caller) -> Result<Operating, Forbidden> {
+        self.access().authorize(caller, Alter, self.clone())
+    }
+}
+
+impl Guarded for Cluster {
+    fn rights<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        vec![operation.on(Resource::CLUSTER)]
+    }
+}
+
+impl Deref for Cluster {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.base
+    }
+}

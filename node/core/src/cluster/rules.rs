@@ -1,0 +1,209 @@
+//! Closing a cluster, and explaining its rules: what clients lack, which rule decides, and which command helps.
+//! Invariant: a lack is judged anew whenever it is listed, so it leaves the list as soon as a rule allows it.
+use std::collections::BTreeSet;
+
+use model::NodeId;
+use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Resource, Right, SecurityChange};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Cluster, NotSecured, Switch};
+use crate::access::{Caller, Guarded, Verdict, remedies};
+use crate::base::Gathered;
+use crate::peer::requests;
+use crate::peer::security::{Lack, Visitor};
+
+/// What the rules say about a right.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Decision {
+    /// Whether a closed cluster allows it.
+    pub allowed: bool,
+    /// The role or the rule that decides, or what is missing.
+    pub why: String,
+    /// The command that allows it; null if it is allowed, or if no single rule fits.
+    pub command: Option<String>,
+}
+
+/// Something that a client has asked for, and that a closed cluster refuses.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct MissingRight {
+    /// The name of the client's user.
+    pub user: String,
+    /// The address that the user last asked from.
+    pub address: String,
+    /// What the client has asked for.
+    pub action: String,
+    /// The rule that refuses it, or what is missing.
+    pub why: String,
+    /// An ACL denies it, so the refusal is meant, and does not stand in the way of closing.
+    pub denied: bool,
+    /// The command that allows it; null if no single rule fits, or if it would lift a deny or give power over security.
+    pub command: Option<String>,
+    /// How often the client has asked; null for a client without a login.
+    pub times: Option<u64>,
+    /// When it last asked, in ms since 1970; null for a client without a login.
+    pub last_ms: Option<i64>,
+}
+
+impl Cluster {
+    /// What the rules say, whether or not the cluster is closed. As at the doors, a queue also takes the ACLs of its
+    /// topic into account, and a routing key the grant for its exchange.
+    pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
+        let image = self.image();
+        let vhost = resource.vhost.as_deref().and_then(|vhost| image.topology.vhost(vhost));
+        let rights = match vhost.and_then(|vhost| vhost.queue(&resource.name)) {
+            Some(queue) if resource.kind == Kind::Queue => queue.rights(operation, &image),
+            _ => vec![operation.on(Resource { key: None, ..resource.clone() }), operation.on(resource.clone())],
+        };
+
+        let judge = |right| (right, self.access().judge(image.security(), asker, right));
+        let judged =
+            rights.iter().map(judge).find(|(_, verdict)| !verdict.allows()).unwrap_or_else(|| judge(&rights[0]));
+        let (allowed, why) = (judged.1.allows(), judged.1.to_string());
+        Decision { allowed, why, command: remedies(asker.user, &[judged]).pop().flatten() }
+    }
+
+    /// What closing would refuse, or refuses, on all nodes.
+    pub async fn missing_rights(&self) -> Gathered<MissingRight> {
+        let reports = self.ask_each(requests::Security {}).await;
+        let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
+            format!("node {node} has forgotten the oldest entries of a full list; `flotilla acl mode open` empties it")
+        });
+        let lacks = self.lacking_clients(|node| reports.contains_key(&node)).or(forgetful);
+
+        let mut strangers: Vec<&Visitor> = reports.values().flat_map(|report| &report.visitors).collect();
+        strangers.retain(|visitor| visitor.lacks_login && !self.access().switches().requires_login());
+        strangers.sort();
+        strangers.dedup();
+        let mut rows: Vec<MissingRight> = strangers.into_iter().map(without_login).collect();
+
+        let all = summed(reports.into_values().flat_map(|report| report.lacks).collect());
+        for of_user in all.chunk_by(|one, next| one.user == next.user) {
+            rows.extend(self.still_missing(&of_user[0].user, of_user));
+            tokio::task::yield_now().await;
+        }
+        Gathered { rows, lacks }
+    }
+
+    /// No rule can help a user or a virtual host that does not exist, so their lacks are left out.
+    fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingRight> {
+        let image = self.image();
+        let is_open = |(lack, verdict): &(&Lack, Verdict)| {
+            let Resource { kind, name, vhost, .. } = &lack.right.resource;
+            let vhost = if *kind == Kind::Vhost { Some(name) } else { vhost.as_ref() };
+            !verdict.allows()
+                && *verdict != Verdict::NoUser
+                && vhost.is_none_or(|name| image.topology.vhost(name).is_some())
+        };
+        let judge = |lack: &Lack| {
+            self.access().judge(image.security(), Asker { user, address: Some(lack.address) }, &lack.right)
+        };
+        let mut open: Vec<_> = lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect();
+
+        let allowable = open.iter().filter(|(_, verdict)| !verdict.is_denial());
+        let implied: BTreeSet<Right<'_>> = allowable.flat_map(|(lack, _)| implied_by(&lack.right)).collect();
+        open.retain(|(lack, verdict)| verdict.is_denial() || !implied.contains(&lack.right));
+        let (kept, judged): (Vec<_>, Vec<_>) =
+            open.into_iter().map(|(lack, verdict)| (lack, (&lack.right, verdict))).unzip();
+
+        let row = |((lack, (_, verdict)), command): ((&Lack, &(_, Verdict)), _)| MissingRight {
+            user: user.to_owned(),
+            address: lack.address.to_string(),
+            action: lack.right.to_string(),
+            why: verdict.to_string(),
+            denied: verdict.is_denial(),
+            command,
+            times: Some(lack.times),
+            last_ms: Some(lack.last_ms),
+        };
+        kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
+    }
+
+    /// Unless it is forced, closing fails while it would refuse clients. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// As [`Self::set_switch`] for logins; or `WouldForbid`.
+    pub async fn set_authorization(
+        &self,
+        caller: &Caller,
+        mode: Authorization,
+        is_forced: bool,
+    ) -> Result<Vec<NodeId>, NotSecured> {
+        if mode == Authorization::Closed && self.access().switches().authorization != mode {
+            let strangers = self.would_refuse(caller, Switch::Login).await?;
+            if !is_forced && !strangers.is_empty() && !self.access().switches().requires_login() {
+                return Err(NotSecured::WouldRefuse(strangers));
+            }
+
+            let Gathered { rows, lacks } = self.missing_rights().await;
+            let unmeant =
+                rows.iter().filter(|one| !one.denied).map(|one| format!("{} may not {}", one.user, one.action));
+            let causes: Vec<String> = unmeant.chain(lacks).collect();
+            if !is_forced && !causes.is_empty() {
+                return Err(NotSecured::WouldForbid(causes));
+            }
+        }
+        self.secure_one(caller, SecurityChange::Authorize(mode)).await
+    }
+
+    /// Gives a new administrator, or the creator of a virtual host, every right in it. What led to the grant has
+    /// happened, so a failure is only logged.
+    pub async fn grant_everything(&self, caller: &Caller, user: &str, vhost: &str) {
+        let grant = SecurityChange::PutGrant(Grant::of_everything(user, vhost));
+        let granted = self.commit_security(caller, vec![grant]).await;
+        if !granted.is_ok_and(|done| done.results.iter().all(Result::is_ok)) {
+            tracing::warn!(user, vhost, "the user may lack its grant: `flotilla user grant` gives one");
+        }
+    }
+
+    /// What a founder adds to a new cluster: with `secure`, a CA and closed doors.
+    pub(super) fn first_security(&self) -> Vec<SecurityChange> {
+        if !self.access().settings().is_secure {
+            return Vec::new();
+        }
+        let mut changes = vec![
+            SecurityChange::RequireTls(true),
+            SecurityChange::RequireLogin(true),
+            SecurityChange::Authorize(Authorization::Closed),
+        ];
+        // Without a CA the node is not ready, and says what to do.
+        changes.extend(self.access().new_authority().ok().map(SecurityChange::FirstAuthority));
+        changes
+    }
+}
+
+/// The rights that come with the rule for `right`, so that they need no command of their own.
+fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>> {
+    use Operation::*;
+    let mut implied = Vec::new();
+    if matches!(operation, Read | Write | Delete | Configure) && resource.kind != Kind::Vhost {
+        implied.push(Describe.on(resource.clone()));
+    }
+    if (*operation, resource.kind) == (Write, Kind::Topic) {
+        implied.push(IdempotentWrite.on(Resource::CLUSTER));
+    }
+    if let Some(vhost) = resource.vhost.as_ref().filter(|_| resource.key.is_none()) {
+        implied.extend([Read, Describe].map(|operation| operation.on(Resource::vhost(vhost))));
+    }
+    implied
+}
+
+/// One lack for each user and right, sorted by user.
+fn summed(mut lacks: Vec<Lack>) -> Vec<Lack> {
+    lacks.sort_by(|one, other| (&one.user, &one.right, other.last_ms).cmp(&(&other.user, &other.right, one.last_ms)));
+    let same = lacks.chunk_by(|one, next| one.user == next.user && one.right == next.right);
+    same.map(|same| Lack { times: same.iter().map(|lack| lack.times).sum(), ..same[0].clone() }).collect()
+}
+
+fn without_login(visitor: &Visitor) -> MissingRight {
+    MissingRight {
+        user: visitor.name.clone(),
+        address: visitor.address.clone(),
+        action: format!("use the {} port", visitor.door),
+        why: "a closed cluster needs a login: give the client a user".to_owned(),
+        denied: false,
+        command: None,
+        times: None,
+        last_ms: None,
+    }
+}

@@ -1,0 +1,55 @@
+//! Users know a module by its public path, such as `node::kafka::api`, in filters and in the lines of the log.
+//! `tracing` knows it by its path in the crate that holds it, `node_kafka::api`. This translates between the two.
+
+/// A prefix of public paths, and the same prefix for `tracing`. The first row that matches counts.
+const PREFIXES: [(&str, &str); 10] = [
+    ("node::admin", "node_admin"),
+    ("node::amqp", "node_amqp"),
+    ("node::bench", "node_cli::bench"),
+    ("node::client", "node_cli::client"),
+    ("node::cli", "node_cli"),
+    ("node::console", "node_console"),
+    ("node::kafka", "node_kafka"),
+    ("node::nats", "node_nats"),
+    ("node::redis", "node_redis"),
+    ("node::", "node_core::"),
+];
+
+/// Translates a target, or a filter's directive that begins with one, for `tracing`.
+pub fn internal(text: &str) -> String {
+    replace_prefix(text, PREFIXES)
+}
+
+/// Translates a target of `tracing` for users.
+pub fn public(target: &str) -> String {
+    replace_prefix(target, PREFIXES.map(|(public, internal)| (internal, public)))
+}
+
+fn replace_prefix(text: &str, replacements: [(&str, &str); PREFIXES.len()]) -> String {
+    for (from, to) in replacements {
+        if let Some(rest) = text.strip_prefix(from) {
+            return format!("{to}{rest}");
+        }
+    }
+    text.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_are_translated_both_ways() {
+        for (for_users, for_tracing) in [
+            ("node::config::log_targets::tests", module_path!()),
+            ("node::kafka::connection", "node_kafka::connection"),
+            ("node::cli::server", "node_cli::server"),
+            ("node::client::group", "node_cli::client::group"),
+            ("node", "node"),
+            ("flotilla::audit", "flotilla::audit"),
+        ] {
+            assert_eq!(internal(for_users), for_tracing);
+            assert_eq!(public(for_tracing), for_users);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Binds the listeners of a node, and hands those for clients to the doors that the node is started with.
+use std::net::SocketAddr;
+
+use tokio::task::JoinSet;
+
+use super::{Addresses, Error};
+use crate::config::{Config, Extras};
+use crate::listening::Budget;
+use crate::rooms::Rooms;
+use crate::seams::{Listener, Net, Stop};
+use crate::tasks::Task;
+
+/// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
+pub type Door = fn(DoorContext) -> Task;
+
+/// What a door serves its clients with.
+pub struct DoorContext {
+    pub rooms: Rooms,
+    pub extras: Extras,
+    /// Each door has its own, so that publishers blocked by a full disk do not starve the other protocols.
+    pub budget: Budget,
+    pub listener: Box<dyn Listener>,
+    pub stop: Stop,
+}
+
+/// The doors that a program is built with. A listener without its door is closed at the start.
+#[derive(Clone, Copy, Default)]
+pub struct Doors {
+    pub admin: Option<Door>,
+    pub kafka: Option<Door>,
+    pub redis: Option<Door>,
+    pub nats: Option<Door>,
+    pub amqp: Option<Door>,
+}
+
+pub(super) struct Listeners {
+    pub clients: ClientListeners,
+    pub peer: Box<dyn Listener>,
+    pub addresses: Addresses,
+}
+
+pub(super) struct ClientListeners {
+    kafka: Box<dyn Listener>,
+    admin: Box<dyn Listener>,
+    amqp: Option<Box<dyn Listener>>,
+    redis: Option<Box<dyn Listener>>,
+    nats: Option<Box<dyn Listener>>,
+}
+
+/// `extras` gets the addresses that are bound.
+pub(super) async fn bind(config: &Config, extras: &mut Extras, net: &dyn Net) -> Result<Listeners, Error> {
+    let (kafka, kafka_at) = bind_one(net, "kafka clients", config.listeners.kafka.bind).await?;
+    let (admin, admin_at) = bind_one(net, "http", config.listeners.admin.bind).await?;
+    let (peer, peer_at) = bind_one(net, "other nodes", config.listeners.peer.bind).await?;
+    let mut amqp_at = config.listeners.amqp.bind;
+    let amqp = bind_if_set(net, "amqp clients", &mut amqp_at).await?;
+    let redis = bind_if_set(net, "redis clients", &mut extras.redis.bind).await?;
+    let nats = bind_if_set(net, "nats clients", &mut extras.nats.bind).await?;
+
+    let addresses = Addresses { kafka: kafka_at, admin: admin_at, peer: peer_at, amqp: amqp_at };
+    Ok(Listeners { clients: ClientListeners { kafka, admin, amqp, redis, nats }, peer, addresses })
+}
+
+/// `address` becomes the one that is bound.
+async fn bind_if_set(
+    net: &dyn Net,
+    what: &'static str,
+    address: &mut Option<SocketAddr>,
+) -> Result<Option<Box<dyn Listener>>, Error> {
+    let Some(wanted) = *address else { return Ok(None) };
+    let (listener, bound_to) = bind_one(net, what, wanted).await?;
+    *address = Some(bound_to);
+    Ok(Some(listener))
+}
+
+async fn bind_one(
+    net: &dyn Net,
+    what: &'static str,
+    address: SocketAddr,
+) -> Result<(Box<dyn Listener>, SocketAddr), Error> {
+    let failed = |error| Error::Bind { what, address, error };
+    let listener = net.bind(&address.to_string()).await.map_err(failed)?;
+    let bound_to = listener.local_addr().map_err(failed)?;
+    Ok((listener, bound_to))
+}
+
+impl Doors {
+    pub(super) fn serve(self, listeners: ClientListeners, rooms: &Rooms, extras: &Extras, stop: &Stop) -> JoinSet<()> {
+        let mut serving = JoinSet::new();
+        for (name, door, listener) in [
+            ("admin listener", self.admin, Some(listeners.admin)),
+            ("kafka listener", self.kafka, Some(listeners.kafka)),
+            ("redis listener", self.redis, listeners.redis),
+            ("nats listener", self.nats, listeners.nats),
+            ("amqp listener", self.amqp, listeners.amqp),
+        ] {
+            let (Some(door), Some(listener)) = (door, listener) else { continue };
+            let budget = Budget::new(rooms.config().limits.request_memory_bytes);
+            let context =
+                DoorContext { rooms: rooms.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
+            serving.spawn(rooms.tasks.endless(name, door(context)));
+        }
+        serving
+    }
+}

@@ -1,0 +1,161 @@
+//! Injects a panic into each background task of a real node, by the names that the node itself has started.
+use std::path::Path;
+
+use bytes::Bytes;
+use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
+use model::cursor::ackset::Verdict;
+use model::{NodeId, PartitionIndex};
+use storage::engine::sim::SimDisk;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+
+use super::*;
+use crate::access::{Caller, Permit};
+use crate::base::PartitionRef;
+use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
+use crate::log::AppendRequest;
+use crate::queues::{ConsumerSpec, QueueEvent};
+use crate::seams::formats::Formats;
+use crate::seams::{EngineFactory, SystemClock, TcpNet};
+
+/// Both in the runtime's paused time.
+const PATIENCE: Duration = Duration::from_secs(60);
+const ATTEMPT: Duration = Duration::from_secs(3);
+
+struct NewDisk;
+
+impl EngineFactory for NewDisk {
+    fn open(&self, _: &Path, _: &Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+        Ok(SimDisk::new(1).open())
+    }
+}
+
+/// A cluster of one node. Its tasks do not run before the caller's next await.
+async fn start() -> Node {
+    let free = Listener { bind: "127.0.0.1:0".parse().unwrap(), advertise: None };
+    let amqp = Amqp { bind: Some(free.bind), ..Amqp::default() };
+    let config = Config {
+        node_id: 1,
+        cluster_id: None,
+        data: "unused".into(),
+        listeners: config::Listeners { kafka: free.clone(), admin: free.clone(), peer: free, amqp },
+        seeds: Vec::new(),
+        bootstrap_expect: 1,
+        rack: None,
+        limits: Limits::default(),
+        storage: Storage::default(),
+        raft: Raft::default(),
+        insecure: false,
+        auto_create: AutoCreate::default(),
+        admin_hosts: Vec::new(),
+    };
+    let seams = Seams {
+        net: Arc::new(TcpNet),
+        clock: Arc::new(SystemClock::new()),
+        engine: Arc::new(NewDisk),
+        formats: Formats::OURS,
+    };
+    let door: Option<Door> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
+    let doors = Doors { admin: door, kafka: door, amqp: door, ..Doors::default() };
+    Node::start(config, Extras::default(), seams, doors).await.unwrap()
+}
+
+/// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.
+async fn try_to_use(rooms: &Rooms) -> Option<()> {
+    if !rooms.cluster.readiness().ready {
+        return None;
+    }
+    // The node has no address of node 2, so this link dials nothing.
+    drop(rooms.peers.control(NodeId(2), Bytes::new()));
+    rooms.groups.coordinator("readers").await.ok()?;
+    rooms.groups.read_group("readers", |_| ()).await.ok()?;
+
+    let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
+    let (events, mut received) = mpsc::channel(1);
+    let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
+    let subscription = rooms.queues.consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
+
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push(rooms.clock().wall_ms(), None, Some(b"job"));
+    let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
+    rooms
+        .log
+        .append(AppendRequest { partition, batches: vec![batch.build().unwrap()], timeout: ATTEMPT })
+        .await
+        .ok()?;
+
+    let QueueEvent::Delivered(delivered) = received.recv().await? else { return None };
+    subscription.settle(delivered[0].offset, Verdict::Accept);
+    rooms.cluster.readiness().ready.then_some(())
+}
+
+async fn use_until_it_serves(rooms: &Rooms) {
+    loop {
+        sleep(Duration::from_millis(100)).await;
+        if let Ok(Some(())) = timeout(ATTEMPT, try_to_use(rooms)).await {
+            return;
+        }
+    }
+}
+
+/// Ends once the task has panicked and started again, and the node has served afterwards.
+async fn use_until_restarted(rooms: &Rooms, name: &str) {
+    let drill = &rooms.tasks.drill;
+    let starts_before = drill.starts(name);
+    while !drill.has_struck() || drill.starts(name) == starts_before {
+        use_until_it_serves(rooms).await;
+    }
+    use_until_it_serves(rooms).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
+    let healthy = start().await;
+    timeout(PATIENCE, use_until_it_serves(healthy.rooms())).await.unwrap();
+    sleep(ATTEMPT).await;
+    let listed = healthy.rooms.tasks.drill.clone();
+    let names: Vec<_> = listed.names().into_iter().map(|name| (name, listed.is_running(name))).collect();
+    healthy.kill().await;
+
+    let mut restarted = Vec::new();
+    for (name, is_lasting) in names {
+        let mut node = start().await;
+        let rooms = node.rooms().clone();
+        if is_lasting {
+            timeout(PATIENCE, use_until_it_serves(&rooms)).await.unwrap();
+        }
+
+        rooms.tasks.drill.aim_at(name);
+        tokio::select! {
+            biased;
+            error = node.failed() => {
+                let sentence = format!("the background task '{name}' panicked: this is a drill");
+                assert_eq!(error.to_string(), sentence);
+                let readiness = rooms.cluster.readiness();
+                assert!(!readiness.ready, "{name}");
+                assert_eq!(readiness.reason, sentence);
+            }
+            () = use_until_restarted(&rooms, name) => restarted.push(name),
+            () = sleep(PATIENCE) => panic!("'{name}' neither ended the node nor started again"),
+        }
+        node.kill().await;
+    }
+
+    // The failure of one partition or queue must not end the node.
+    for name in ["append replies", "coordinator", "partition role", "queue leader"] {
+        assert!(restarted.contains(&name), "'{name}' is not among {restarted:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_endless_task_ends_before_the_doors_close() {
+    let mut node = start().await;
+    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+
+    node.rooms().stop();
+    assert!(timeout(PATIENCE, node.failed()).await.is_err());
+    assert_eq!(node.rooms().cluster.readiness().reason, "this node is stopping");
+    node.stop().await;
+}

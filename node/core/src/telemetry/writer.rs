@@ -1,0 +1,37 @@
+//! Writes the lines of the log to standard error, each with the public path of its module.
+use std::io::{self, Write};
+
+use tracing::Metadata;
+use tracing_subscriber::fmt::MakeWriter;
+
+use crate::config::log_targets;
+
+/// The subscriber asks for one writer for each line, and writes that line in one call.
+#[derive(Default)]
+pub(super) struct LogWriter {
+    target: String,
+}
+
+impl MakeWriter<'_> for LogWriter {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self::default()
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self { target: event.target().to_owned() }
+    }
+}
+
+impl Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let shown = String::from_utf8_lossy(line).replace(&self.target, &log_targets::public(&self.target));
+        io::stderr().write_all(shown.as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}

@@ -1,0 +1,39 @@
+//! The outcome of a request: a response, or an error that closes the connection.
+use futures::future::BoxFuture;
+use node_core::access::Refusal;
+
+use super::response::Response;
+
+/// Why a connection is closed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The frame is not a Kafka request of a supported version.
+    #[error(transparent)]
+    Wire(#[from] wire::Error),
+    /// The socket failed.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// A transfer took longer than a live peer needs.
+    #[error("the peer is too slow: {bytes} bytes not moved in time")]
+    Slow { bytes: usize },
+    /// The protocol has no response that could carry this error.
+    #[error("{0}")]
+    Refused(&'static str),
+    /// The client may not be served.
+    #[error(transparent)]
+    Access(#[from] Refusal),
+}
+
+impl Error {
+    /// Whether the client would fare no better on a new connection.
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::Wire(_) | Self::Refused(_) => true,
+            Self::Access(refusal) => *refusal != Refusal::Unsure,
+            Self::Io(_) | Self::Slow { .. } => false,
+        }
+    }
+}
+
+/// A pending response; `None` for acks=0.
+pub type Answer = BoxFuture<'static, Result<Option<Response>, Error>>;

@@ -1,0 +1,178 @@
+//! ConsumerGroupHeartbeat (68): a consumer-protocol member joins, stays alive, revokes partitions or leaves (KIP-848).
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use model::assign::{Assignor, Spot};
+use model::controller::features::GROUP_VERSION;
+use model::controller::security::Resource;
+use model::coordinator::consumer::{JOINS, LEAVES, LEAVES_FOR_NOW};
+use model::coordinator::{Beat, Beaten, Code, Group, Who};
+use model::{PartitionIndex, TopicId};
+use node_core::access::{Permit, Read};
+use node_core::groups::{Beating, Denied};
+use wire::kafka::messages::consumer_group_heartbeat::{request, response};
+use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use wire::kafka::{ErrorCode, Str};
+
+use super::groups::{code, migration};
+use super::uuid;
+use crate::Call;
+use crate::errors::Refusal;
+
+/// Members make their ids themselves from this version on.
+const OWN_IDS_FROM: i16 = 1;
+
+pub(crate) async fn answer(call: Call, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
+    let group = request.group_id.clone();
+    let beaten = match check(&call, &request).and_then(|()| beating(&call, request)) {
+        Ok(beating) => call.rooms().groups.consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied)),
+        Err(refusal) => Err(refusal),
+    };
+    match beaten {
+        Ok((member, beaten)) => respond(&call, group.as_str(), member, beaten).await,
+        Err(refusal) => ConsumerGroupHeartbeatResponse {
+            error_code: refusal.code.code(),
+            error_message: refusal.text(),
+            ..Default::default()
+        },
+    }
+}
+
+fn refused(group: &Str, denied: &Denied) -> Refusal {
+    let words = match denied {
+        Denied::Refused(Code::GroupIdNotFound) => format!("Group {group} is not a consumer group."),
+        _ => denied.to_string(),
+    };
+    Refusal::new(code(denied), words)
+}
+
+/// Kafka's rules for which fields a heartbeat must and must not set.
+fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+    let is_empty = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.as_str().is_empty());
+    let epoch = request.member_epoch;
+    let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
+    match () {
+        () if call.rooms().image().feature(GROUP_VERSION) < 1 => {
+            Err(Refusal::new(ErrorCode::UnsupportedVersion, "group.version of the cluster is 0"))
+        }
+        () if request.group_id.is_empty() => refuse("GroupId can't be empty."),
+        () if is_empty(&request.instance_id) => refuse("InstanceId can't be empty."),
+        () if is_empty(&request.rack_id) => refuse("RackId can't be empty."),
+        () if request.member_id.is_empty() && !id_is_ours => refuse("MemberId can't be empty."),
+        () if epoch < LEAVES_FOR_NOW => refuse("MemberEpoch is invalid."),
+        () if epoch == LEAVES_FOR_NOW && request.instance_id.is_none() => refuse("InstanceId can't be null."),
+        () if epoch == JOINS => check_join(request),
+        () => Ok(()),
+    }
+}
+
+fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+    let pattern = request.subscribed_topic_regex.as_ref().is_some_and(|pattern| !pattern.is_empty());
+    match () {
+        () if request.rebalance_timeout_ms < 0 => refuse("RebalanceTimeoutMs must be provided in first request."),
+        () if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
+            refuse("TopicPartitions must be empty when (re-)joining.")
+        }
+        () if request.subscribed_topic_names.is_none() && !pattern => {
+            refuse("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.")
+        }
+        () => Ok(()),
+    }
+}
+
+fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit<Read, Beating>, Refusal> {
+    let assignor = match request.server_assignor.as_ref().map(Str::as_str).filter(|name| !name.is_empty()) {
+        None => None,
+        Some(name) => Some(Assignor::named(name).ok_or_else(|| {
+            let words = format!("ServerAssignor {name} is not supported. Supported assignors: uniform, range.");
+            Refusal::new(ErrorCode::UnsupportedAssignor, words)
+        })?),
+    };
+    let who = Who {
+        group: request.group_id.to_string(),
+        member: request.member_id.to_string(),
+        instance: request.instance_id.map(|instance| instance.to_string()),
+        generation: request.member_epoch,
+    };
+    let beat = Beat {
+        who,
+        client_id: call.client_id.to_string(),
+        client_host: call.client_host(),
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|timeout| *timeout >= 0),
+        subscription: None,
+        topics: Vec::new(),
+        owned: request.topic_partitions.map(|owned| owned.into_iter().flat_map(spots).collect()),
+        members_max: 0,
+        classic: None,
+        named: Vec::new(),
+        migration: migration(call),
+    };
+    let names = |names: Vec<Str>| {
+        let names: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
+        names.into_iter().collect()
+    };
+    let beating = Beating {
+        beat,
+        names: request.subscribed_topic_names.map(names),
+        pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),
+        assignor,
+    };
+    Ok(call.authorize(Read, beating)?)
+}
+
+fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
+    let topic = TopicId(owned.topic_id.to_bytes());
+    owned.partitions.into_iter().map(move |index| Spot { topic, partition: PartitionIndex(index) })
+}
+
+async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
+    let assigned = assigned(call, group, &member, beaten.assigned).await;
+    let image = call.rooms().image();
+    let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
+    let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
+    ConsumerGroupHeartbeatResponse {
+        member_id: Some(member.into()),
+        member_epoch: beaten.epoch,
+        heartbeat_interval_ms: if leaves { 0 } else { every.unwrap_or(5_000) },
+        assignment: assigned.map(|assigned| Box::new(assignment(&assigned))),
+        ..Default::default()
+    }
+}
+
+/// An expression may match topics that the client may not describe: they are left out. So a change of the rules can
+/// change what the client is told, although the assignment stays.
+async fn assigned(call: &Call, group: &str, member: &str, mut news: Option<BTreeSet<Spot>>) -> Option<BTreeSet<Spot>> {
+    let changes = call.rooms().access.changes();
+    if news.is_none() && call.client.assigned_under.load(Ordering::Relaxed) != changes {
+        let by_expression = |group: Option<&Group>| {
+            let member = group?.consumer()?.members.get(member)?;
+            member.subscription.pattern.as_ref().map(|_| member.assigned.clone())
+        };
+        news = call.rooms().groups.read_group(group, by_expression).await.ok()?;
+    }
+    call.client.assigned_under.store(changes, Ordering::Relaxed);
+
+    let image = call.rooms().image();
+    let is_hidden = |spot: &Spot| {
+        image.topic_by_id(spot.topic).is_some_and(|topic| !call.may_describe(Resource::topic(&topic.name)))
+    };
+    Some(news?.into_iter().filter(|spot| !is_hidden(spot)).collect())
+}
+
+fn assignment(assigned: &BTreeSet<Spot>) -> response::Assignment {
+    let mut topics = Vec::<response::TopicPartitions>::new();
+    for spot in assigned {
+        let topic_id = uuid(spot.topic);
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(spot.partition.0),
+            _ => topics.push(response::TopicPartitions {
+                topic_id,
+                partitions: vec![spot.partition.0],
+                ..Default::default()
+            }),
+        }
+    }
+    response::Assignment { topic_partitions: topics, ..Default::default() }
+}

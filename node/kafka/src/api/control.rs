@@ -1,0 +1,200 @@
+//! Proposes the valid items of a request to the controller as one command. Every item, valid or not, gets its own
+//! result, in request order.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::controller::security::{Operation, SecurityChange};
+use model::controller::{self, Command, Outcome};
+use node_core::access::{self, Guarded, Run};
+use node_core::base;
+use node_core::cluster::NotSecured;
+use tokio::time::{Instant, sleep, timeout};
+use wire::kafka::ErrorCode;
+
+use crate::Call;
+use crate::errors::{Refusal, Verb};
+use crate::view;
+
+/// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+/// Longest wait that a client may ask for.
+const PATIENCE_MAX: Duration = Duration::from_secs(300);
+/// How often a new partition's leader is looked for.
+const LEADER_TICK: Duration = Duration::from_millis(2);
+
+/// Splits an outcome by item: one of the functions of `cluster::outcome`.
+type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base::Error>;
+
+/// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
+pub(super) fn patience(timeout_ms: i32) -> Duration {
+    match u64::try_from(timeout_ms) {
+        Ok(ms @ 1..) => Duration::from_millis(ms).min(PATIENCE_MAX),
+        _ => PATIENCE,
+    }
+}
+
+/// Proposes the items that are neither refused nor forbidden.
+/// `command` builds the command; `results` splits its outcome by item.
+pub(super) async fn each<T: Guarded, R>(
+    call: &Call,
+    patience: Duration,
+    items: Vec<Result<T, Refusal>>,
+    command: impl FnOnce(Vec<T>) -> Command,
+    results: Results<R>,
+) -> Vec<Result<R, Refusal>> {
+    let allowed = |item: T| Ok(call.authorize(Run, item)?.into_inner());
+    let items = items.into_iter().map(|item| item.and_then(allowed)).collect();
+    each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
+}
+
+/// Like [`each`], for changes of security.
+pub(super) async fn secure_each(
+    call: &Call,
+    changes: Vec<Result<SecurityChange, Refusal>>,
+) -> Vec<Result<(), Refusal>> {
+    let secure = |changes| async move {
+        let secured = call.rooms().cluster.secure(&call.caller, changes).await.map_err(not_secured)?;
+        Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect())
+    };
+    each_by(changes, secure).await
+}
+
+pub(super) fn not_secured(why: NotSecured) -> Refusal {
+    match why {
+        NotSecured::Refused(error) => refusal(error),
+        NotSecured::Access(why) if why != access::Refusal::Unsure => {
+            Refusal::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
+        }
+        other => Refusal::new(ErrorCode::RequestTimedOut, other.to_string()),
+    }
+}
+
+async fn each_by<T, R, F>(items: Vec<Result<T, Refusal>>, propose: impl FnOnce(Vec<T>) -> F) -> Vec<Result<R, Refusal>>
+where
+    F: Future<Output = Result<Vec<Result<R, Refusal>>, Refusal>>,
+{
+    let mut refusals = Vec::with_capacity(items.len());
+    let mut proposed = Vec::new();
+    for item in items {
+        refusals.push(item.map(|item| proposed.push(item)).err());
+    }
+    let count = proposed.len();
+    let answers = match count {
+        0 => Ok(Vec::new()),
+        _ => propose(proposed).await,
+    };
+    let answers = match answers {
+        Ok(answers) if answers.len() == count => answers,
+        Ok(_) => (0..count).map(|_| Err(mismatch())).collect(),
+        Err(refusal) => (0..count).map(|_| Err(refusal.clone())).collect(),
+    };
+    let mut answers = answers.into_iter();
+    let answer = |refusal| match refusal {
+        Some(refusal) => Err(refusal),
+        None => answers.next().unwrap_or_else(|| Err(mismatch())),
+    };
+    refusals.into_iter().map(answer).collect()
+}
+
+async fn propose<R>(
+    call: &Call,
+    patience: Duration,
+    command: Command,
+    results: Results<R>,
+) -> Result<Vec<Result<R, Refusal>>, Refusal> {
+    let command = call.authorize(Run, command)?;
+    call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
+    let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
+        Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
+        Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
+    };
+    // The client may ask another node next, and some clients cache metadata for minutes.
+    call.rooms().cluster.spread(reply.version).await;
+    let results = results(reply.outcome).map_err(|_| mismatch())?;
+    Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
+}
+
+/// Waits, as Kafka does, until Metadata here names a leader for every partition of the created or grown topics. A topic
+/// that lacks a leader at the `deadline` still exists, but gets REQUEST_TIMED_OUT.
+pub(super) async fn await_leaders<T>(
+    call: &Call,
+    deadline: Instant,
+    results: &mut [Result<T, Refusal>],
+    name: impl Fn(usize, &T) -> String,
+) {
+    for (place, result) in results.iter_mut().enumerate() {
+        let Ok(name) = result.as_ref().map(|made| name(place, made)) else { continue };
+        while !is_led(call, &name) {
+            if Instant::now() >= deadline {
+                let message = format!("Topic '{name}' has partitions without a leader yet.");
+                *result = Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+                break;
+            }
+            sleep(LEADER_TICK).await;
+        }
+    }
+}
+
+/// A topic that was deleted meanwhile is not waited for.
+fn is_led(call: &Call, name: &str) -> bool {
+    let view = view::now(call.rooms());
+    view.image.topic(name).is_none_or(|topic| view.is_led(topic))
+}
+
+/// The controller's refusal in Kafka's code.
+pub(super) fn refusal(error: controller::Error) -> Refusal {
+    let code = ErrorCode::from_i16(error.code.kafka()).unwrap_or(ErrorCode::UnknownServerError);
+    Refusal::new(code, error.message)
+}
+
+fn mismatch() -> Refusal {
+    Refusal::new(ErrorCode::UnknownServerError, "the controller answered another question")
+}
+
+/// Refuses every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.
+pub(super) fn refuse_twice<K: Ord, T>(
+    items: Vec<(K, T)>,
+    message: impl Fn(&K) -> String,
+) -> Vec<Result<(K, T), Refusal>> {
+    let mut counts = BTreeMap::new();
+    let places: Vec<usize> = items
+        .iter()
+        .map(|(key, _)| {
+            let next = counts.len();
+            counts.entry(key).or_insert((next, 0)).1 += 1;
+            counts[key].0
+        })
+        .collect();
+    let mut times = vec![0; counts.len()];
+    for (place, count) in counts.into_values() {
+        times[place] = count;
+    }
+    let judge = |(item, place): ((K, T), usize)| match times[place] {
+        1 => Ok(item),
+        _ => Err(Refusal::new(ErrorCode::InvalidRequest, message(&item.0))),
+    };
+    items.into_iter().zip(places).map(judge).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_copy_of_a_duplicate_key_is_refused_and_unique_keys_pass() {
+        let items = vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)];
+        let judged = refuse_twice(items, |key| format!("Duplicate '{key}'"));
+        assert_eq!(judged[1], Ok(("b", 2)));
+        assert_eq!(judged[3], Ok(("c", 4)));
+        for place in [0, 2] {
+            assert_eq!(judged[place], Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate 'a'")));
+        }
+    }
+
+    #[test]
+    fn patience_is_never_zero_and_never_endless() {
+        assert_eq!([-1, 0].map(patience), [PATIENCE; 2]);
+        assert_eq!(patience(5000), Duration::from_secs(5));
+        assert_eq!(patience(i32::MAX), PATIENCE_MAX);
+    }
+}

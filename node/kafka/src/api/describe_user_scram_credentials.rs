@@ -1,0 +1,57 @@
+//! DescribeUserScramCredentials (50): the mechanisms and iterations of users (KIP-554). Never shows a salt or a key.
+use model::controller::security::Resource;
+use model::controller::security::{Algorithm, Security};
+use node_core::access::Describe;
+use wire::kafka::messages::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
+use wire::kafka::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use wire::kafka::{ErrorCode, Str};
+
+use super::scram_mechanism;
+use crate::Call;
+use crate::errors::Refusal;
+
+pub(crate) async fn answer(
+    call: Call,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    if let Err(code) = call.authorize(Describe, Resource::CLUSTER) {
+        return DescribeUserScramCredentialsResponse {
+            error_code: code.code(),
+            error_message: None,
+            ..Default::default()
+        };
+    }
+
+    let image = call.rooms().image();
+    let security = image.security();
+    let mut names: Vec<String> =
+        request.users.into_iter().flatten().map(|user| user.name.as_str().to_owned()).collect();
+    if names.is_empty() {
+        let with_keys = security.users.iter().filter(|(_, user)| !user.password.scram.is_empty());
+        names = with_keys.map(|(name, _)| name.clone()).collect();
+    }
+
+    names.sort();
+    let results = names.chunk_by(String::eq).map(|same| result(security, &same[0], same.len() == 1)).collect();
+    DescribeUserScramCredentialsResponse { error_message: None, results, ..Default::default() }
+}
+
+fn result(security: &Security, name: &str, is_asked_once: bool) -> DescribeUserScramCredentialsResult {
+    let info = |algorithm: Algorithm| {
+        let iterations = security.users.get(name)?.password.scram.get(&algorithm)?.iterations.cast_signed();
+        Some(CredentialInfo { mechanism: scram_mechanism(algorithm), iterations, ..Default::default() })
+    };
+    let infos: Vec<_> = Algorithm::ALL.into_iter().filter(|_| is_asked_once).filter_map(info).collect();
+    let refusal = match (is_asked_once, infos.is_empty()) {
+        (false, _) => Some(Refusal::new(ErrorCode::DuplicateResource, format!("The user '{name}' is there twice."))),
+        (_, true) => Some(Refusal::new(ErrorCode::ResourceNotFound, format!("The user '{name}' has no credential."))),
+        _ => None,
+    };
+    DescribeUserScramCredentialsResult {
+        user: Str::from(name.to_owned()),
+        error_code: Refusal::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(Refusal::text),
+        credential_infos: infos,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,311 @@
+//! Fetch (1): reads batches from several partitions, waiting for `min_bytes` by wake-up, never by polling.
+//! The fetch session (`kafka::sessions`) decides which partitions are read and which the response lists.
+//! Invariant: record bytes go from the log to the socket without a copy, and are counted in the node's budget.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::NodeId;
+use model::controller::Image;
+use node_core::access::{Permit, Read};
+use node_core::base::{Error as BaseError, Leader, PartitionRef};
+use node_core::listening::Taken;
+use node_core::log::{ReadRequest, ReadResult};
+use tokio::time::{Instant, timeout_at};
+use wire::compression::Compression;
+use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, ServedBatch, encode_fetch_response};
+use wire::kafka::messages::fetch::NodeEndpoint;
+use wire::kafka::messages::{self, FetchRequest};
+use wire::kafka::{BatchHeader, ErrorCode, Uuid};
+
+use super::{endpoints, epoch, node, partition, topic};
+use crate::Call;
+use crate::answer::Error;
+use crate::errors::Verb;
+use crate::response::Response;
+use crate::sessions::{Key, Wanted};
+
+/// Topic ids take the place of names (KIP-516).
+const TOPIC_IDS_FROM: i16 = 13;
+/// zstd may be sent from this version on (KIP-110).
+const ZSTD_FROM: i16 = 10;
+/// Longest wait that a client may ask for, so that a dead client's request does not stay for ever.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+/// `isolation_level` that wants a list of aborted transactions: empty until there are transactions.
+const READ_COMMITTED: i8 = 1;
+/// The leader epoch when none is reported.
+const NO_EPOCH: i32 = -1;
+
+pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
+    let request: FetchRequest = messages::decode_request(call.version, body)?;
+    let (response, held) = match call.shared.sessions.accept(&request, call.version >= TOPIC_IDS_FROM) {
+        Err(code) => (respond(code, 0, Vec::new()), None),
+        Ok(accepted) => {
+            let (round, held) = fetch(&call, &request, &accepted.wanted).await;
+            let (session_id, told) = call.shared.sessions.answer(accepted, round.partitions);
+            let mut response = respond(ErrorCode::None, session_id, by_topic(told));
+            response.node_endpoints = endpoints(&call, &round.leaders, |node_id, host, port, rack| NodeEndpoint {
+                node_id,
+                host,
+                port,
+                rack,
+                ..Default::default()
+            });
+            (response, Some(held))
+        }
+    };
+    let parts = encode_fetch_response(call.correlation_id, call.version, &response)?;
+    Ok(Some(Response::new(parts, held)))
+}
+
+fn respond(error: ErrorCode, session_id: i32, topics: Vec<FetchedTopic>) -> FetchResponse {
+    FetchResponse { throttle_time_ms: 0, error, session_id, topics, node_endpoints: Vec::new() }
+}
+
+/// Groups consecutive partitions of the same topic, and keeps their order.
+fn by_topic(told: Vec<(Key, FetchedPartition)>) -> Vec<FetchedTopic> {
+    let mut topics: Vec<FetchedTopic> = Vec::new();
+    for (Key { topic, id, .. }, answer) in told {
+        match topics.last_mut() {
+            Some(last) if last.name == topic && last.id == id => last.partitions.push(answer),
+            _ => topics.push(FetchedTopic { name: topic, id, partitions: vec![answer] }),
+        }
+    }
+    topics
+}
+
+/// What one pass over the partitions found.
+#[derive(Default)]
+struct Round {
+    /// One for each partition wanted, in that order.
+    partitions: Vec<FetchedPartition>,
+    leaders: BTreeSet<NodeId>,
+    bytes: usize,
+    /// Bytes left for the remaining partitions; zero once a batch did not fit, so that nothing is read in vain.
+    left: usize,
+    /// Respond at once: after an error, or to a lagging consumer, whose whole batches may never add up to `min_bytes`.
+    is_due: bool,
+}
+
+/// Reads until there is enough to answer or the client's time is over.
+async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round, Taken) {
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
+    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
+    let access = &call.rooms().access;
+    let mut changes = access.changes();
+    let mut found = find_all(call, wanted);
+    let partitions: Vec<PartitionRef> = found.iter().flatten().map(|partition| **partition).collect();
+    let mut wake = call.rooms().log.wake(&partitions);
+    loop {
+        let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
+        if access.changes() != changes {
+            changes = access.changes();
+            found = find_all(call, wanted);
+        }
+        let mut round = read_all(call, request, wanted, &found, granted).await;
+        if round.bytes > granted {
+            // The first batch exceeds the reserved memory: reserve enough and read again.
+            let bytes = std::mem::take(&mut round).bytes;
+            drop(held);
+            held = call.shared.budget.fetch_whole(bytes).await;
+            round = read_all(call, request, wanted, &found, granted).await;
+        }
+        // Reading takes time, in which a right may have ended.
+        if access.changes() != changes {
+            continue;
+        }
+        held.shrink_to(round.bytes);
+        let enough = round.bytes >= min_bytes;
+        if enough || round.is_due || partitions.is_empty() || Instant::now() >= deadline {
+            return (round, held);
+        }
+        drop((round, held));
+        // On the deadline one more read answers with whatever is there.
+        tokio::select! {
+            biased;
+            _woken_or_late = timeout_at(deadline, wake.changed()) => {}
+            () = access.changed_since(changes) => {}
+        }
+    }
+}
+
+async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found: &[Found], granted: usize) -> Round {
+    let mut round = Round { left: granted, ..Round::default() };
+    for (wanted, found) in wanted.iter().zip(found) {
+        let mut answer = match found {
+            Ok(partition) => read(call, partition.clone(), wanted, &mut round).await,
+            Err(code) => FetchedPartition::empty(wanted.key.partition, *code),
+        };
+        answer.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
+        round.add(answer, node(call.rooms().node_id()));
+    }
+    round
+}
+
+impl Round {
+    fn add(&mut self, answer: FetchedPartition, here: i32) {
+        self.bytes += answer.records_bytes();
+        self.left = self.left.saturating_sub(answer.records_bytes());
+        // A leader without a quorum names itself as leader. An immediate response would make the client spin.
+        let is_sent_back = answer.error == ErrorCode::NotLeaderOrFollower
+            && answer.current_leader.is_some_and(|(leader, _)| leader == here);
+        self.is_due |= answer.error != ErrorCode::None && !is_sent_back;
+        self.partitions.push(answer);
+    }
+}
+
+type Found = Result<Permit<Read, PartitionRef>, ErrorCode>;
+
+/// The partitions as this node knows them.
+fn find_all(call: &Call, wanted: &[Wanted]) -> Vec<Found> {
+    let image = call.rooms().image();
+    wanted.iter().map(|wanted| find(call, &image, &wanted.key)).collect()
+}
+
+fn find(call: &Call, image: &Image, key: &Key) -> Found {
+    if call.version >= TOPIC_IDS_FROM && key.id == Uuid::ZERO {
+        return Err(ErrorCode::UnknownTopicId);
+    }
+    partition(&topic(call, Read, image, &key.topic, key.id)?, key.partition)
+}
+
+/// Reads one partition. The first batch of a response is returned even if it exceeds the limit, so that a consumer
+/// always makes progress (KIP-74).
+async fn read(
+    call: &Call,
+    partition: Permit<Read, PartitionRef>,
+    wanted: &Wanted,
+    round: &mut Round,
+) -> FetchedPartition {
+    let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
+    let request = ReadRequest {
+        partition,
+        offset: wanted.offset,
+        max_bytes,
+        leader_epoch: epoch(wanted.leader_epoch),
+        at_least_one: round.bytes == 0,
+    };
+    match call.rooms().log.read(request).await {
+        Ok(read) => {
+            round.is_due |= read.is_full;
+            if read.is_full && max_bytes == round.left {
+                round.left = 0;
+            }
+            served(call.version, wanted.key.partition, &read)
+        }
+        Err(error) => refused(wanted.key.partition, &error, round, node(call.rooms().node_id())),
+    }
+}
+
+fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
+    let mut partition = FetchedPartition::empty(index, ErrorCode::None);
+    partition.high_watermark = read.high_watermark;
+    partition.last_stable_offset = read.high_watermark;
+    partition.log_start_offset = read.log_start;
+    for stored in &read.batches {
+        let batch = match ServedBatch::new(&stored.bytes, stored.base_offset, stored.leader_epoch) {
+            _ if version < ZSTD_FROM && is_zstd(&stored.bytes) => Err(ErrorCode::UnsupportedCompressionType),
+            Ok(batch) => Ok(batch),
+            Err(error) => {
+                tracing::error!(%error, offset = stored.base_offset, "a stored batch is not readable");
+                Err(ErrorCode::CorruptMessage)
+            }
+        };
+        match batch {
+            Ok(batch) => partition.batches.push(batch),
+            // Clients drop records that come with an error, so the readable batches go out first.
+            Err(_) if !partition.batches.is_empty() => break,
+            Err(code) => {
+                partition.error = code;
+                break;
+            }
+        }
+    }
+    partition
+}
+
+fn is_zstd(batch: &[u8]) -> bool {
+    BatchHeader::parse(batch).is_ok_and(|header| header.compression() == Ok(Compression::Zstd))
+}
+
+fn refused(index: i32, error: &BaseError, round: &mut Round, here: i32) -> FetchedPartition {
+    let mut partition = FetchedPartition::empty(index, Verb::Read.code(error));
+    match *error {
+        BaseError::NotLeader { leader: Leader { node: Some(id), epoch } }
+        | BaseError::FencedEpoch { leader: Leader { node: Some(id), epoch } } => {
+            round.leaders.insert(id);
+            partition.current_leader = Some((node(id), epoch));
+        }
+        // A new leader does not know its commit index yet. sarama and kafka-go pass OFFSET_NOT_AVAILABLE to the
+        // application, so send a code that they retry.
+        _ if partition.error == ErrorCode::OffsetNotAvailable => {
+            partition.error = ErrorCode::NotLeaderOrFollower;
+            partition.current_leader = Some((here, NO_EPOCH));
+        }
+        _ => {}
+    }
+    partition
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::kafka::batch::BatchBuilder;
+
+    use super::*;
+    use node_core::log::StoredBatch;
+
+    #[test]
+    fn a_fetch_that_is_redirected_to_the_same_node_waits() {
+        let is_due = |error, leader| {
+            let mut round = Round::default();
+            round.add(FetchedPartition { current_leader: leader, ..FetchedPartition::empty(0, error) }, 1);
+            round.is_due
+        };
+        assert!(!is_due(ErrorCode::None, None));
+        assert!(!is_due(ErrorCode::NotLeaderOrFollower, Some((1, 5))));
+        assert!(is_due(ErrorCode::NotLeaderOrFollower, Some((2, 5))));
+        assert!(is_due(ErrorCode::NotLeaderOrFollower, None));
+        assert!(is_due(ErrorCode::FencedLeaderEpoch, Some((1, 5))));
+    }
+
+    #[test]
+    fn a_fetch_from_a_new_leader_waits_for_its_first_commit() {
+        for error in [BaseError::OffsetNotAvailable, BaseError::Busy, BaseError::Timeout] {
+            let mut round = Round::default();
+            let answer = refused(0, &error, &mut round, 1);
+            assert_eq!(answer.error, ErrorCode::NotLeaderOrFollower, "every client asks again");
+            round.add(answer, 1);
+            assert!(!round.is_due);
+        }
+        let gone = refused(0, &BaseError::UnknownPartition, &mut Round::default(), 1);
+        assert_eq!(gone.error, ErrorCode::UnknownTopicOrPartition);
+    }
+
+    #[test]
+    fn old_clients_get_what_is_before_a_batch_that_they_cannot_read() {
+        let batch = |base_offset, compression| {
+            let mut builder = BatchBuilder::new(compression);
+            builder.push(1, None, Some(&[7; 1_000]));
+            let bytes = builder.build().expect("a valid batch");
+            StoredBatch { base_offset, next_offset: base_offset + 1, leader_epoch: 1, bytes, horizon_ms: -1 }
+        };
+        let batches = [batch(0, Compression::Gzip), batch(1, Compression::Zstd), batch(2, Compression::Gzip)];
+        let leader = Leader { node: None, epoch: 1 };
+        let read = |from: usize| ReadResult {
+            high_watermark: 3,
+            log_start: 0,
+            leader,
+            batches: batches[from..].to_vec(),
+            is_full: false,
+        };
+        let answer = |version, from| {
+            let partition = served(version, 0, &read(from));
+            (partition.error, partition.batches.len())
+        };
+        assert_eq!(answer(ZSTD_FROM, 0), (ErrorCode::None, 3));
+        assert_eq!(answer(ZSTD_FROM - 1, 0), (ErrorCode::None, 1));
+        assert_eq!(answer(ZSTD_FROM - 1, 1), (ErrorCode::UnsupportedCompressionType, 0));
+    }
+}

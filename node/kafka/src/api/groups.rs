@@ -1,0 +1,78 @@
+//! Shared by the group APIs: member identities, Kafka's codes for a coordinator's errors, and partition lookups.
+use model::PartitionIndex;
+use model::assign::Spot;
+use model::controller::security::Resource;
+use model::controller::{Image, Topic};
+use model::coordinator::{Code, Group, Migration, Who};
+use node_core::access::Describe;
+use node_core::groups::Denied;
+use wire::kafka::subscription::Partitions;
+use wire::kafka::{ErrorCode, Str};
+
+use crate::Call;
+use crate::view::NO_OPERATIONS;
+
+/// The code for a refusal.
+pub(super) fn code(denied: &Denied) -> ErrorCode {
+    match denied {
+        Denied::NotCoordinator => ErrorCode::NotCoordinator,
+        Denied::Loading => ErrorCode::CoordinatorLoadInProgress,
+        Denied::Unavailable => ErrorCode::CoordinatorNotAvailable,
+        Denied::MemberIdRequired(_) => ErrorCode::MemberIdRequired,
+        Denied::BadPattern(_) => ErrorCode::InvalidRegularExpression,
+        Denied::LongGroupId => ErrorCode::InvalidGroupId,
+        Denied::LongMemberId => ErrorCode::InvalidRequest,
+        Denied::Level(_) => ErrorCode::UnsupportedVersion,
+        Denied::Refused(code) => refusal(*code),
+    }
+}
+
+/// The code for a group's own refusal.
+pub(super) fn refusal(code: Code) -> ErrorCode {
+    ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::UnknownServerError)
+}
+
+/// The member that sends a request. An empty group id is refused.
+pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation: i32) -> Result<Who, ErrorCode> {
+    if group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let instance = instance.map(ToString::to_string);
+    Ok(Who { group: group.to_string(), member: member.to_string(), instance, generation })
+}
+
+/// The node's `group.consumer.migration.policy`.
+pub(super) fn migration(call: &Call) -> Migration {
+    let image = call.rooms().image();
+    let value = |key| image.broker_value(key, Some(call.rooms().node_id()));
+    let policy = value("group.consumer.migration.policy").to_ascii_lowercase();
+    let allows = |way: &str| policy == way || policy == "bidirectional";
+    let size_max = value("group.max.size").parse().unwrap_or(0);
+    Migration { upgrades: allows("upgrade"), downgrade_max: if allows("downgrade") { size_max } else { 0 } }
+}
+
+/// Resolves partitions by topic name, and skips those that do not exist.
+pub(super) fn spots(image: &Image, named: Partitions) -> std::collections::BTreeSet<Spot> {
+    let of = |(name, indexes): (String, Vec<i32>)| {
+        let topic = image.topic(&name);
+        indexes.into_iter().filter_map(move |index| spot(topic?, index).ok())
+    };
+    named.into_iter().flat_map(of).collect()
+}
+
+/// A partition that offsets are kept of.
+pub(super) fn spot(topic: &Topic, index: i32) -> Result<Spot, ErrorCode> {
+    let partition = PartitionIndex(index);
+    topic.partition(partition).map(|_| Spot { topic: topic.id, partition }).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+/// Reads a group that the client may describe.
+pub(super) async fn read<R>(call: &Call, group: &Str, read: impl FnOnce(Option<&Group>) -> R) -> Result<R, ErrorCode> {
+    call.authorize(Describe, Resource::group(group.as_str()))?;
+    call.rooms().groups.read_group(group.as_str(), read).await.map_err(|denied| code(&denied))
+}
+
+/// What the client may do to a group, if it asks.
+pub(super) fn operations(call: &Call, group: &Str, is_asked: bool) -> i32 {
+    if is_asked { call.operations(Resource::group(group.as_str())) } else { NO_OPERATIONS }
+}

@@ -1,0 +1,286 @@
+//! Produce (0): has the log check each batch and queue it, in request order; the response waits for all commits.
+//! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
+//! whole or not at all, and is copied only to correct its header or to free a mostly refused frame.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::NodeId;
+use model::controller::{self, Image};
+use node_core::access::{Permit, Write};
+use node_core::base::{Error as BaseError, Leader};
+use node_core::log::{self, Admission, AppendRequest, Appended, ProduceError};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use wire::kafka::messages::produce::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
+    TopicProduceData, TopicProduceResponse,
+};
+use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
+use wire::kafka::{ErrorCode, Str, Uuid};
+
+use super::{endpoints, node, topic};
+use crate::Call;
+use crate::answer::{Answer, Error};
+use crate::errors::{Refusal, Verb};
+use crate::refusals::{Failure, Key};
+
+/// From this version on a client may use zstd (KIP-110).
+const ZSTD_FROM: i16 = 7;
+/// Topic ids take the place of names (KIP-516).
+const TOPIC_IDS_FROM: i16 = 13;
+/// Longest wait for a commit that a client may ask for.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// Validating a request of this size takes milliseconds, too long to block other tasks.
+const LONG_BYTES: usize = 256 << 10;
+/// The `acks` value of a producer that waits for all replicas.
+const ACKS_ALL: i16 = -1;
+
+/// Queues the batches and returns the pending response. Fails if the body is not a Produce request.
+pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
+    let frame_bytes = body.len();
+    let request: ProduceRequest = messages::decode_request(call.version, body)?;
+    let acks = request.acks;
+    let image = call.rooms().image();
+    let refused = refusal_of_all(&request);
+    let timeout = patience(acks, request.timeout_ms);
+    let mut admission = Admission::new(call.rooms().clock().wall_ms(), frame_bytes);
+    if call.version < ZSTD_FROM {
+        admission = admission.without_zstd();
+    }
+
+    let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
+        if let Some(refusal) = &refused {
+            return Err(refusal.clone().into());
+        }
+        let topic = find(&call, &image, asked)?;
+        let records = data.records.unwrap_or_default();
+        let request = log::ProduceRequest { image: &image, topic, partition: data.index, records, timeout };
+        Ok(call.rooms().log.admit(request, &admission)?)
+    };
+    let mut admitted: Vec<_> =
+        run_validation(frame_bytes, || request.topic_data.into_iter().map(|topic| admit_topic(topic, admit)).collect());
+    let requests = admitted.iter_mut().flat_map(|topic| &mut topic.partitions).filter_map(|(_, one)| one.as_mut().ok());
+    let batches = requests.flat_map(|request| &mut request.batches).collect();
+    leave_frame(batches, frame_bytes);
+
+    let topics = append_all(&call, admitted);
+    Ok(Box::pin(async move {
+        // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
+        let mut answered = Vec::with_capacity(topics.len());
+        for topic in topics {
+            answered.push(answer_topic(topic).await);
+        }
+        if acks == 0 {
+            let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
+            return if failed { Err(Error::Refused("a produce with acks=0 failed")) } else { Ok(None) };
+        }
+        let mut answered = in_line(&call, answered);
+        let response = respond(&call, &mut answered);
+        Ok(Some(messages::encode_response(call.correlation_id, call.version, &response)?.into()))
+    }))
+}
+
+fn append_all(call: &Call, topics: Vec<Topic<Admitted>>) -> Vec<Topic<Pending>> {
+    let mut refusals = call.client.refusals.lock();
+    refusals.make_room();
+    let mut append =
+        |key, admitted: Admitted| refusals.unless_behind(key, || Ok(call.rooms().log.try_append(admitted?)?));
+    topics.into_iter().map(|topic| topic.map(&mut append)).collect()
+}
+
+/// Makes the outcomes agree with the refusals that the connection got before them.
+fn in_line(call: &Call, topics: Vec<Topic<Outcome>>) -> Vec<Topic<Outcome>> {
+    let mut refusals = call.client.refusals.lock();
+    topics.into_iter().map(|topic| topic.map(|key, outcome| refusals.answer(key, outcome))).collect()
+}
+
+/// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
+/// one.
+fn run_validation<T>(bytes: usize, validate: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread if bytes >= LONG_BYTES => tokio::task::block_in_place(validate),
+        _ => validate(),
+    }
+}
+
+/// How long to wait for the commit. As in Kafka, the request's timeout applies only to acks=all: other producers expect
+/// an immediate response, and would resend records that are about to be committed.
+fn patience(acks: i16, timeout_ms: i32) -> Duration {
+    match acks {
+        ACKS_ALL => Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX),
+        _ => TIMEOUT_MAX,
+    }
+}
+
+/// The refusal of the whole request, if any. The response repeats it for each partition.
+fn refusal_of_all(request: &ProduceRequest) -> Option<Refusal> {
+    if !(-1..=1).contains(&request.acks) {
+        return Some(Refusal::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
+    }
+    // Final for every client; see init_producer_id.
+    let words = "transactions are not supported yet";
+    request.transactional_id.as_ref().map(|_| Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, words))
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::new(refusal, None)
+    }
+}
+
+impl From<BaseError> for Failure {
+    fn from(error: BaseError) -> Self {
+        let leader = match &error {
+            BaseError::NotLeader { leader } | BaseError::FencedEpoch { leader } => Some(*leader),
+            _ => None,
+        };
+        Self::new(Verb::Append.refusal(&error), leader)
+    }
+}
+
+impl From<ProduceError> for Failure {
+    fn from(error: ProduceError) -> Self {
+        let refusal = match error {
+            ProduceError::Log(error) => return error.into(),
+            ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
+            ProduceError::InternalTopic(topic) => {
+                Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {topic}."))
+            }
+            ProduceError::Invalid(invalid) => Refusal::from(invalid),
+        };
+        Self::new(refusal, None)
+    }
+}
+
+type Outcome = Result<Appended, Failure>;
+
+type Admitted = Result<AppendRequest, Failure>;
+/// An append on its way.
+type Pending = Result<BoxFuture<'static, Result<Appended, BaseError>>, Failure>;
+
+/// One topic of a request, with the state `P` of each partition's append.
+struct Topic<P> {
+    name: Str,
+    id: Uuid,
+    partitions: Vec<(i32, P)>,
+}
+
+impl<P> Topic<P> {
+    fn map<Q>(self, mut step: impl FnMut(Key, P) -> Q) -> Topic<Q> {
+        let key = |index| Key::of(self.name.as_str(), self.id, index);
+        let partitions = self.partitions.into_iter().map(|(index, one)| (index, step(key(index), one))).collect();
+        Topic { name: self.name, id: self.id, partitions }
+    }
+}
+
+fn admit_topic(
+    mut topic: TopicProduceData,
+    admit: impl Fn(&TopicProduceData, PartitionProduceData) -> Admitted,
+) -> Topic<Admitted> {
+    let partitions = std::mem::take(&mut topic.partition_data);
+    let partitions = partitions.into_iter().map(|data| (data.index, admit(&topic, data))).collect();
+    Topic { name: topic.name, id: topic.topic_id, partitions }
+}
+
+/// A batch keeps its whole frame in memory, but the tail cache counts only the batch. So if most of a frame is refused,
+/// the accepted batches are copied.
+fn leave_frame(batches: Vec<&mut Bytes>, frame_bytes: usize) {
+    if batches.iter().map(|batch| batch.len()).sum::<usize>() < frame_bytes / 2 {
+        for batch in batches {
+            *batch = Bytes::copy_from_slice(batch);
+        }
+    }
+}
+
+async fn answer_topic(topic: Topic<Pending>) -> Topic<Outcome> {
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for (index, pending) in topic.partitions {
+        partitions.push((index, outcome(pending).await));
+    }
+    Topic { name: topic.name, id: topic.id, partitions }
+}
+
+async fn outcome(pending: Pending) -> Outcome {
+    Ok(pending?.await?)
+}
+
+fn find<'a>(
+    call: &Call,
+    image: &'a Image,
+    asked: &TopicProduceData,
+) -> Result<Permit<Write, &'a controller::Topic>, Refusal> {
+    if call.version >= TOPIC_IDS_FROM && asked.topic_id == Uuid::ZERO {
+        return Err(ErrorCode::UnknownTopicId.into());
+    }
+    Ok(topic(call, Write, image, &asked.name, asked.topic_id)?)
+}
+
+fn respond(call: &Call, topics: &mut [Topic<Outcome>]) -> ProduceResponse {
+    let mut leaders = BTreeSet::new();
+    let responses = topics.iter_mut().map(|topic| TopicProduceResponse {
+        name: std::mem::take(&mut topic.name),
+        topic_id: topic.id,
+        partition_responses: topic
+            .partitions
+            .drain(..)
+            .map(|(index, outcome)| answer(index, outcome, &mut leaders))
+            .collect(),
+        ..Default::default()
+    });
+    let responses = responses.collect();
+    let node_endpoints = endpoints(call, &leaders, |node_id, host, port, rack| NodeEndpoint {
+        node_id,
+        host,
+        port,
+        rack,
+        ..Default::default()
+    });
+    ProduceResponse { responses, node_endpoints, ..Default::default() }
+}
+
+fn answer(index: i32, outcome: Outcome, leaders: &mut BTreeSet<NodeId>) -> PartitionProduceResponse {
+    let mut answer = PartitionProduceResponse {
+        index,
+        base_offset: -1,
+        log_append_time_ms: -1,
+        log_start_offset: -1,
+        ..Default::default()
+    };
+    match outcome {
+        Ok(appended) => {
+            answer.base_offset = appended.base_offset;
+            answer.log_append_time_ms = appended.log_append_time_ms.unwrap_or(-1);
+            answer.log_start_offset = appended.log_start;
+        }
+        Err(Failure { refusal, leader, .. }) => {
+            answer.error_code = refusal.code.code();
+            answer.error_message = refusal.text();
+            let blame = |batch_index| BatchIndexAndErrorMessage {
+                batch_index,
+                batch_index_error_message: refusal.text(),
+                ..Default::default()
+            };
+            answer.record_errors = refusal.records.iter().copied().map(blame).collect();
+            if let Some(Leader { node: Some(id), epoch }) = leader {
+                leaders.insert(id);
+                answer.current_leader =
+                    LeaderIdAndEpoch { leader_id: node(id), leader_epoch: epoch, ..Default::default() };
+            }
+        }
+    }
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_produce_timeout_applies_only_with_acks_all() {
+        assert_eq!(patience(ACKS_ALL, 1_500), Duration::from_millis(1_500));
+        assert_eq!(patience(ACKS_ALL, -1), Duration::ZERO);
+        assert_eq!(patience(ACKS_ALL, i32::MAX), TIMEOUT_MAX);
+        assert_eq!([0, 1].map(|acks| patience(acks, 1)), [TIMEOUT_MAX; 2]);
+    }
+}

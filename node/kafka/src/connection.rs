@@ -1,0 +1,378 @@
+//! One client connection: a read loop and a write loop in one task. Requests run and are answered in order, except that
+//! consecutive produces run together, so that they are replicated at once. Invariants: memory is taken from the node's
+//! budget before it is filled; a deadline closes a stalled connection.
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::FutureExt;
+use node_core::listening::{Allowance, Held};
+use node_core::metrics::ApiLabel;
+use node_core::seams::{Stop, Stream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+use wire::kafka::ApiKey;
+use wire::kafka::frame::{self, FRAME_HEAD_BYTES, LENGTH_BYTES};
+
+use super::answer::{Answer, Error};
+use super::login::{self, Login};
+use super::response::Response;
+use super::table::Request;
+use super::{Client, LISTENER, Shared};
+
+/// The most requests in flight; the budget bounds their bytes. A client that sends record by record needs many, so that
+/// one fsync covers them all.
+const PIPELINE_DEPTH: usize = 256;
+/// The most requests that are read in a row before the first of them starts.
+const READ_AHEAD: usize = 32;
+/// Ready responses share one write up to this size, since a system call costs more than a small request. Only the last
+/// response may exceed the size, so that large fetches do not wait for one another.
+const GATHER_BYTES: usize = 64 << 10;
+/// Kafka's `connections.max.idle.ms`.
+const IDLE: Duration = Duration::from_secs(600);
+/// The time allowed for a transfer, besides the time for its bytes.
+const TRANSFER_MIN: Duration = Duration::from_secs(10);
+/// Slower clients are disconnected, since they hold memory that others wait for. A request earns time by the bytes
+/// received, not by its announced length.
+const TRANSFER_BYTES_PER_SECOND: usize = 128 << 10;
+/// How long pending responses may take after the last request is read.
+const DRAIN: Duration = Duration::from_secs(5);
+/// How long a stopping node waits to answer a new connection once: a client that is reset backs off.
+const FIRST_REQUEST: Duration = Duration::from_secs(1);
+/// How long a client has to read why its login has failed.
+const FAILURE_READ: Duration = Duration::from_secs(1);
+/// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
+const READ_BUFFER_BYTES: usize = 8 << 10;
+/// The largest frame of a client that has yet to log in.
+const LOGIN_FRAME_BYTES_MAX: usize = 4 << 10;
+
+/// A request that was read and is not answered.
+struct Job {
+    api: ApiKey,
+    read_at: Instant,
+    stage: Stage,
+    /// The request's share of the budget, until it is answered. A login takes none, or strangers could use it up.
+    _held: Option<Held>,
+}
+
+enum Stage {
+    Waiting(Option<Request>),
+    Begun(Answer),
+}
+
+/// The requests of a connection, oldest first. The first `begun` are running: one of any kind, or only produces.
+#[derive(Default)]
+struct Pipeline {
+    jobs: VecDeque<Job>,
+    begun: usize,
+}
+
+/// An answered request and its response.
+type Answered = (Job, Result<Option<Response>, Error>);
+
+impl Pipeline {
+    /// Starts the requests that may run, in order.
+    fn begin(&mut self) {
+        let in_front = self.jobs.front().map(|job| job.api);
+        while let Some(job) = self.jobs.get_mut(self.begun) {
+            if self.begun > 0 && (in_front, job.api) != (Some(ApiKey::Produce), ApiKey::Produce) {
+                break;
+            }
+            self.begun += 1;
+            if let Stage::Waiting(request) = &mut job.stage
+                && let Some(request) = request.take()
+            {
+                job.stage = Stage::Begun(request.begin());
+            }
+        }
+    }
+
+    /// Waits for the first response. Cancel safe.
+    async fn answered(&mut self) -> Option<Answered> {
+        let answered = match &mut self.jobs.front_mut()?.stage {
+            Stage::Begun(answer) => answer.await,
+            Stage::Waiting(_) => std::future::pending().await,
+        };
+        self.begun -= 1;
+        Some((self.jobs.pop_front()?, answered))
+    }
+}
+
+/// Serves one connection until either side ends it.
+pub async fn serve(stream: Stream, shared: Arc<Shared>, client: Arc<Client>, stop: Stop) {
+    let Err(error) = converse(stream, &shared, &client, &stop).await else { return };
+    shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
+    tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
+}
+
+async fn converse(stream: Stream, shared: &Arc<Shared>, client: &Arc<Client>, stop: &Stop) -> Result<(), Error> {
+    let access = &shared.rooms.access;
+    let mut stopped = std::pin::pin!(async {
+        stop.stopped().await;
+        timeout(FIRST_REQUEST, client.answered.wait()).await
+    });
+    let patience = if access.switches().requires_login() { login::WITHIN } else { IDLE };
+    let (stream, mut caller) = tokio::select! {
+        biased;
+        opened = timeout(patience, Box::pin(access.open(stream, LISTENER))) => match opened {
+            Ok(opened) => opened?,
+            Err(_idle) => return Ok(()),
+        },
+        _ = &mut stopped => return Ok(()),
+    };
+    if let Some(user) = Box::pin(access.certified(&caller)).await {
+        caller = caller.as_principal(user);
+    }
+
+    let (reader, writer) = tokio::io::split(stream);
+    let (jobs, queue) = mpsc::channel(READ_AHEAD);
+    let reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
+    let login = Login::new(shared.clone(), client.clone(), caller);
+    let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), login));
+    let mut write = Box::pin(write_responses(writer, queue, shared.clone(), client.clone()));
+    let revoked = access.revoked(|| client.served.lock().as_ref().map_or(Ok(()), |caller| access.admits(caller)));
+    // A refusal closes without a reset, so that the client sees it as one.
+    let show_refusal = |error: &Error| {
+        if error.is_final() {
+            let _if_not_yet = client.answered.set(());
+        }
+    };
+    tokio::select! {
+        biased;
+        refusal = revoked => Err(refusal.into()),
+        written = &mut write => written.inspect_err(show_refusal),
+        no_more = &mut read => drain(&mut write, no_more.inspect_err(show_refusal)).await,
+        _ = stopped => {
+            drop(read);
+            drain(&mut write, Ok(())).await
+        }
+    }
+}
+
+/// Answers what was read before the requests ended.
+async fn drain(write: impl Future<Output = Result<(), Error>>, ended: Result<(), Error>) -> Result<(), Error> {
+    match timeout(DRAIN, write).await {
+        Ok(written) => ended.and(written),
+        Err(_elapsed) => ended,
+    }
+}
+
+async fn read_requests(
+    mut reader: BufReader<ReadHalf<Stream>>,
+    jobs: mpsc::Sender<Job>,
+    shared: Arc<Shared>,
+    mut login: Login,
+) -> Result<(), Error> {
+    let allowance = shared.budget.connection();
+    loop {
+        if let Some(failure) = login.failure() {
+            // kafka-python drops a response that arrives together with the end of the stream.
+            drop(timeout(FAILURE_READ, reader.fill_buf()).await);
+            return Err(failure);
+        }
+        let read = match login.deadline()? {
+            Some(deadline) => {
+                let read = timeout_at(deadline, read_login_frame(&mut reader, &login)).await;
+                read.map_err(|_| Error::Slow { bytes: 0 })??.map(|frame| (frame, None))
+            }
+            None => read_frame(&mut reader, &shared, &allowance).await?.map(|(frame, held)| (frame, Some(held))),
+        };
+        let Some((frame, held)) = read else { return Ok(()) };
+
+        let read_at = Instant::now();
+        let request = login.take(frame).await?;
+        let job = Job { api: request.api(), read_at, stage: Stage::Waiting(Some(request)), _held: held };
+        if jobs.send(job).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// The next frame of a login, without its length; `None` at the end of the stream.
+async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Login) -> Result<Option<Bytes>, Error> {
+    if reader.fill_buf().await?.is_empty() {
+        return Ok(None);
+    }
+    let bytes = reader.read_u32().await? as usize;
+    if bytes > LOGIN_FRAME_BYTES_MAX {
+        login.admit()?;
+        return Err(Error::Refused("the frame is too large for a login"));
+    }
+    let mut frame = vec![0; bytes];
+    reader.read_exact(&mut frame).await?;
+    Ok(Some(frame.into()))
+}
+
+/// The next frame without its length, and its share of the budget; `None` at the end of the stream.
+async fn read_frame(
+    reader: &mut BufReader<ReadHalf<Stream>>,
+    shared: &Shared,
+    allowance: &Allowance,
+) -> Result<Option<(Bytes, Held)>, Error> {
+    let Some(head) = read_head(reader).await? else { return Ok(None) };
+    let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
+    let held = allowance.frame(bytes).await;
+    let mut buf = BytesMut::with_capacity(bytes.max(FRAME_HEAD_BYTES));
+    buf.put_slice(&head[LENGTH_BYTES..]);
+    let missing = bytes.saturating_sub(buf.len());
+    if reader.buffer().len() >= missing {
+        buf.put_slice(&reader.buffer()[..missing]);
+        reader.consume(missing);
+    } else {
+        let begun = Instant::now();
+        let mut body = reader.take(missing as u64);
+        while body.limit() > 0 {
+            let end = begun + time_for(missing - body.limit() as usize);
+            match timeout_at(end, body.read_buf(&mut buf)).await {
+                Ok(Ok(0)) => return Err(Error::Io(std::io::ErrorKind::UnexpectedEof.into())),
+                Ok(read) => read?,
+                Err(_elapsed) => return Err(Error::Slow { bytes }),
+            };
+        }
+    }
+    buf.truncate(bytes);
+    Ok(Some((buf.freeze(), held)))
+}
+
+/// Reads the first bytes of the next frame. Buffered bytes need no timer, which saves one for each small request.
+async fn read_head(reader: &mut BufReader<ReadHalf<Stream>>) -> Result<Option<[u8; FRAME_HEAD_BYTES]>, Error> {
+    if let Some(head) = reader.buffer().first_chunk().copied() {
+        reader.consume(FRAME_HEAD_BYTES);
+        return Ok(Some(head));
+    }
+    match timeout(IDLE, reader.fill_buf()).await {
+        Ok(Ok([])) | Err(_) => return Ok(None),
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) => return Err(error.into()),
+    }
+    let mut head = [0; FRAME_HEAD_BYTES];
+    in_time(head.len(), reader.read_exact(&mut head)).await?;
+    Ok(Some(head))
+}
+
+async fn write_responses(
+    mut writer: WriteHalf<Stream>,
+    mut queue: mpsc::Receiver<Job>,
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+) -> Result<(), Error> {
+    let mut pipeline = Pipeline::default();
+    loop {
+        pipeline.begin();
+        let has_room = pipeline.jobs.len() < PIPELINE_DEPTH;
+        let is_empty = pipeline.jobs.is_empty();
+        tokio::select! {
+            biased;
+            Some(job) = queue.recv(), if has_room => pipeline.jobs.push_back(job),
+            Some(first) = pipeline.answered(), if !is_empty => {
+                let only_greeted = login::is_greeting(first.0.api);
+                write(&mut writer, first, &mut pipeline, &shared).await?;
+                if !only_greeted {
+                    // Only the first response sets the flag.
+                    if client.answered.set(()).is_ok() {
+                        writer.flush().await?;
+                    }
+                }
+            }
+            else => break,
+        }
+    }
+    match client.answered.initialized() {
+        true => in_time(0, writer.shutdown()).await,
+        false => Ok(()),
+    }
+}
+
+/// Writes a response, and with it those behind it that are ready too.
+async fn write(
+    writer: &mut WriteHalf<Stream>,
+    first: Answered,
+    pipeline: &mut Pipeline,
+    shared: &Shared,
+) -> Result<(), Error> {
+    let mut response = Response::default();
+    let mut next = Some(first);
+    let mut outcome = Ok(());
+    while let Some((job, answered)) = next.take() {
+        let label = ApiLabel { protocol: LISTENER.listener, api: job.api.name().into() };
+        shared.metrics.requests.get_or_create(&label).observe(job.read_at.elapsed().as_secs_f64());
+        drop(job);
+        match answered {
+            Ok(answer) => response.append(answer.unwrap_or_default()),
+            Err(error) => {
+                shared.metrics.request_errors.get_or_create(&label).inc();
+                outcome = Err(error);
+                break;
+            }
+        }
+        if response.remaining() < GATHER_BYTES {
+            // The caller's loop polls a pending response again, with a real waker.
+            next = pipeline.answered().now_or_never().flatten();
+        }
+    }
+    let bytes = response.remaining();
+    if bytes > 0 {
+        in_time(bytes, async {
+            writer.write_all_buf(&mut response).await?;
+            writer.flush().await
+        })
+        .await?;
+    }
+    outcome
+}
+
+/// Runs a transfer of `bytes` under its deadline.
+async fn in_time<T>(bytes: usize, transfer: impl Future<Output = std::io::Result<T>>) -> Result<T, Error> {
+    match timeout(time_for(bytes), transfer).await {
+        Ok(moved) => Ok(moved?),
+        Err(_elapsed) => Err(Error::Slow { bytes }),
+    }
+}
+
+fn time_for(bytes: usize) -> Duration {
+    TRANSFER_MIN + Duration::from_secs((bytes / TRANSFER_BYTES_PER_SECOND) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pipeline(apis: &[ApiKey]) -> Pipeline {
+        let mut pipeline = Pipeline::default();
+        for api in apis {
+            let stage = Stage::Waiting(Some(Request::Answered(*api, Bytes::new())));
+            pipeline.jobs.push_back(Job { api: *api, read_at: Instant::now(), stage, _held: None });
+        }
+        pipeline
+    }
+
+    fn begun(pipeline: &mut Pipeline) -> usize {
+        pipeline.begin();
+        pipeline.jobs.iter().filter(|job| matches!(job.stage, Stage::Begun(_))).count()
+    }
+
+    /// Otherwise produces behind another request would run one by one while the client keeps the pipeline full.
+    #[tokio::test]
+    async fn produces_begin_together_once_what_was_in_front_is_answered() {
+        use ApiKey::{Metadata, Produce};
+        let mut pipeline = pipeline(&[Produce, Produce, Metadata, Produce, Produce, Produce]);
+        for expected in [2, 1, 1, 3, 2, 1] {
+            assert_eq!(begun(&mut pipeline), expected);
+            let (_, answered) = pipeline.answered().await.expect("a request waits");
+            assert!(answered.is_ok());
+        }
+        assert!(pipeline.answered().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn nothing_else_overtakes_or_is_overtaken() {
+        use ApiKey::{CreateTopics, Fetch, Produce};
+        let mut pipeline = pipeline(&[CreateTopics, Fetch, Fetch, Produce]);
+        for _ in 0..4 {
+            assert_eq!(begun(&mut pipeline), 1);
+            pipeline.answered().await.expect("a request waits").1.expect("an answer");
+        }
+    }
+}

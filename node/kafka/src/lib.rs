@@ -1,0 +1,198 @@
+//! The Kafka listener: translates requests into calls of the log, the groups and the cluster. Owns the connections and
+//! the table of APIs, with one file for each API in `api`. Never names another protocol.
+#![forbid(unsafe_code)]
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use model::NodeId;
+use model::controller::security::{Kind, Operation, Resource};
+use node_core::DoorContext;
+use node_core::access::{Access, Action, Caller, Guarded, Permit};
+use node_core::base::Base;
+use node_core::cluster::{Cluster, ListenerKind, TokenBucket};
+use node_core::config::Limits;
+use node_core::groups::Groups;
+use node_core::listening::{Budget, Listening};
+use node_core::log::Log;
+use node_core::metrics::{ListenerLabel, Metrics};
+use node_core::seams::{Listener, Stop, Stream};
+use node_core::tasks::Task;
+use tokio::sync::SetOnce;
+use wire::kafka::{ApiKey, ErrorCode, Str};
+
+use sessions::{Bounds, Sessions};
+
+mod answer;
+mod api;
+mod connection;
+mod errors;
+mod login;
+mod refusals;
+mod response;
+mod sessions;
+mod table;
+mod view;
+
+/// The metric label of this listener.
+const LISTENER: ListenerLabel = ListenerLabel { listener: "kafka" };
+
+/// The things of one request that the audit log names.
+const AUDITED_MAX: usize = 20;
+
+/// The rooms that Kafka clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub access: Access,
+    pub log: Log,
+    pub groups: Groups,
+    pub cluster: Cluster,
+}
+
+impl Deref for Rooms {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.log
+    }
+}
+
+/// This protocol's entry of [`node_core::Doors`].
+pub fn door(context: DoorContext) -> Task {
+    let DoorContext { rooms, budget, listener, stop, .. } = context;
+    let rooms = Rooms { access: rooms.access, log: rooms.log, groups: rooms.groups, cluster: rooms.cluster };
+    Box::pin(serve(rooms, budget, listener, stop))
+}
+
+/// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
+pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let shared = Arc::new(Shared::new(rooms.clone(), budget));
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster };
+    let connection = |mut stream: Stream| {
+        let client = Client::new(&shared.rooms, &mut stream);
+        connection::serve(stream, shared.clone(), Arc::new(client), stop.clone())
+    };
+    listening.serve(stop.clone(), connection).await;
+}
+
+/// What all connections of a node share.
+struct Shared {
+    rooms: Rooms,
+    metrics: Arc<Metrics>,
+    limits: Limits,
+    budget: Budget,
+    sessions: Sessions,
+}
+
+impl Shared {
+    fn new(rooms: Rooms, budget: Budget) -> Self {
+        let limits = rooms.config().limits.clone();
+        let metrics = rooms.metrics().clone();
+        let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
+        let sessions = Sessions::new(bounds, metrics.sessions.clone());
+        Self { metrics, rooms, limits, budget, sessions }
+    }
+}
+
+/// The client at the other end of a connection.
+struct Client {
+    /// The address that the client connected to, which the node advertises unless another is configured.
+    via: SocketAddr,
+    peer: SocketAddr,
+    /// Limits how many topics this connection may auto-create.
+    topics: TokenBucket,
+    /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
+    /// takes an orderly close without a response for a failed login, and drops its records.
+    answered: Arc<SetOnce<()>>,
+    refusals: parking_lot::Mutex<refusals::Refusals>,
+    /// Who is being served; `None` until a request has passed the login.
+    served: parking_lot::Mutex<Option<Arc<Caller>>>,
+    /// The number of changes of security at the last heartbeat of the consumer protocol.
+    assigned_under: AtomicU64,
+}
+
+impl Client {
+    fn new(rooms: &Rooms, stream: &mut Stream) -> Self {
+        let via = stream.local_addr();
+        let peer = stream.peer_addr();
+        Self {
+            via,
+            peer,
+            topics: rooms.cluster.token_bucket(),
+            answered: stream.reset_until(),
+            refusals: Default::default(),
+            served: Default::default(),
+            assigned_under: Default::default(),
+        }
+    }
+}
+
+/// One request being answered: everything its API may look at.
+#[derive(Clone)]
+struct Call {
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    caller: Arc<Caller>,
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    /// What the client calls itself.
+    client_id: Str,
+}
+
+impl Call {
+    fn rooms(&self) -> &Rooms {
+        &self.shared.rooms
+    }
+
+    /// The code alone names nothing that the client may not know.
+    fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, ErrorCode> {
+        self.rooms().access.authorize(&self.caller, action, guarded).map_err(|forbidden| match forbidden.kind() {
+            Kind::Topic => ErrorCode::TopicAuthorizationFailed,
+            Kind::Group => ErrorCode::GroupAuthorizationFailed,
+            _ => ErrorCode::ClusterAuthorizationFailed,
+        })
+    }
+
+    /// Records in the audit log that this request changes these things, in one line of bounded length.
+    fn note_change(&self, things: impl IntoIterator<Item = impl ToString>) {
+        let things: BTreeSet<String> = things.into_iter().map(|thing| thing.to_string()).collect();
+        let mut named: Vec<String> = things.iter().take(AUDITED_MAX).map(|thing| format!("{thing:.300}")).collect();
+        if things.len() > AUDITED_MAX {
+            named.push(format!("{} more", things.len() - AUDITED_MAX));
+        }
+        self.rooms().access.note_change(&self.caller, format_args!("{}: {}", self.api.name(), named.join(", ")));
+    }
+
+    /// Whether a list shows the client something.
+    fn may_describe(&self, resource: Resource<'_>) -> bool {
+        self.rooms().access.may(&self.caller, Operation::Describe, &resource)
+    }
+
+    /// What the client may do to a topic, a group or the cluster, as a bit for each operation (KIP-430).
+    fn operations(&self, resource: Resource<'_>) -> i32 {
+        use Operation::*;
+        let all: &[Operation] = match resource.kind {
+            Kind::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Kind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
+        };
+        let allowed = all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, &resource));
+        allowed.filter_map(|operation| operation.kafka()).map(|code| 1 << code).sum()
+    }
+
+    /// Where the client connects from, as Kafka shows it.
+    fn client_host(&self) -> String {
+        format!("/{}", self.client.peer.ip().to_canonical())
+    }
+
+    /// The host, port and rack of a node, as advertised to this client.
+    fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
+        let (host, port) = self.rooms().cluster.node_address(node, ListenerKind::Kafka, self.client.via)?;
+        let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());
+        Some((host, port, rack))
+    }
+}

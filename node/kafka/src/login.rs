@@ -1,0 +1,240 @@
+//! SASL on one connection: SaslHandshake (17), then SaslAuthenticate (36) or bare tokens; again and again by KIP-368.
+//! The read loop hands over every frame in order, so each request carries the principal under which it was sent.
+//! Invariants: a connection never changes its user; a client that has yet to log in gets little memory and little time.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::controller::security::Algorithm;
+use node_core::access::{Access, Caller, Known, Principal, Refusal, Scram, Visit};
+use tokio::time::Instant;
+use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
+use wire::kafka::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use wire::kafka::{ApiKey, ErrorCode, Str};
+use wire::sasl::Plain;
+use wire::sasl::scram::Greeting;
+
+use super::answer::Error;
+use super::table::{self, Request};
+use super::{Call, Client, Shared};
+
+/// The time and the requests for one login.
+pub(super) const WITHIN: Duration = Duration::from_secs(10);
+const REQUESTS_MAX: u32 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mechanism {
+    Plain,
+    Scram(Algorithm),
+}
+
+impl Mechanism {
+    const ALL: [Self; 3] = [Self::Scram(Algorithm::Sha256), Self::Scram(Algorithm::Sha512), Self::Plain];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(algorithm) => algorithm.mechanism(),
+        }
+    }
+}
+
+/// From a handshake to the end of its login.
+struct Exchange {
+    mechanism: Mechanism,
+    /// After version 0 of the handshake, tokens come without a request around them.
+    is_bare: bool,
+    scram: Option<Scram>,
+}
+
+/// A login that succeeded.
+struct Session {
+    mechanism: Mechanism,
+    ends: Option<Instant>,
+}
+
+pub(super) struct Login {
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    caller: Arc<Caller>,
+    exchange: Option<Exchange>,
+    session: Option<Session>,
+    /// When the connection, or its latest login, began, and its requests since then.
+    began: Instant,
+    requests: u32,
+    failure: Option<&'static str>,
+    /// Set from the first request that is no part of a login.
+    visit: Option<Visit>,
+}
+
+impl Login {
+    pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>, caller: Caller) -> Self {
+        let caller = Arc::new(caller);
+        let began = Instant::now();
+        Self { shared, client, caller, exchange: None, session: None, began, requests: 0, failure: None, visit: None }
+    }
+
+    fn access(&self) -> &Access {
+        &self.shared.rooms.access
+    }
+
+    /// Why the connection ends, once a login has failed.
+    pub(super) fn failure(&self) -> Option<Error> {
+        self.failure.map(Error::Refused)
+    }
+
+    /// When the client must have logged in; `None` if it may send any request.
+    ///
+    /// # Errors
+    /// The login takes too many requests.
+    pub(super) fn deadline(&mut self) -> Result<Option<Instant>, Error> {
+        if self.exchange.is_none() && (self.visit.is_some() || self.access().admits(&self.caller).is_ok()) {
+            return Ok(None);
+        }
+
+        self.requests += 1;
+        if self.requests > REQUESTS_MAX {
+            return Err(Error::Refused("too many requests without a login"));
+        }
+        Ok(Some(self.began + WITHIN))
+    }
+
+    /// Logs why the caller may not be served, if it may not.
+    pub(super) fn admit(&self) -> Result<(), Error> {
+        Ok(self.access().admits(&self.caller).map_err(|refusal| self.access().refuse(&self.caller, refusal))?)
+    }
+
+    /// Answers a frame that belongs to a login, and lets any other pass if the caller may be served.
+    pub(super) async fn take(&mut self, frame: Bytes) -> Result<Request, Error> {
+        if self.exchange.as_ref().is_some_and(|exchange| exchange.is_bare) {
+            let token = self.step(&frame).await?;
+            let length = u32::try_from(token.len()).unwrap_or(u32::MAX).to_be_bytes();
+            return Ok(Request::Answered(ApiKey::SaslAuthenticate, [&length, &token[..]].concat().into()));
+        }
+
+        let request = table::read(&self.shared, &self.client, &self.caller, frame)?;
+        if is_greeting(request.api()) {
+            self.access().admits_transport(&self.caller).or_else(|_| self.admit())?;
+        } else {
+            self.let_pass()?;
+        }
+        match request {
+            Request::Served(api @ ApiKey::SaslHandshake, call, body) => {
+                Ok(Request::Answered(api, self.handshake(&call, body)?))
+            }
+            Request::Served(api @ ApiKey::SaslAuthenticate, call, body) => {
+                Ok(Request::Answered(api, Box::pin(self.authenticate(&call, body)).await?))
+            }
+            other => Ok(other),
+        }
+    }
+
+    fn let_pass(&mut self) -> Result<(), Error> {
+        if self.exchange.is_some() {
+            return Err(Error::Refused("a request in the middle of a login"));
+        }
+        if self.session.as_ref().and_then(|session| session.ends).is_some_and(|ends| Instant::now() > ends) {
+            return Err(Error::Refused("the login has outlived login.lifetime"));
+        }
+        self.admit()?;
+
+        if self.visit.is_none() {
+            self.visit = Some(self.access().visit(&self.caller));
+            *self.client.served.lock() = Some(self.caller.clone());
+        }
+        Ok(())
+    }
+
+    fn handshake(&mut self, call: &Call, body: Bytes) -> Result<Bytes, Error> {
+        let request: SaslHandshakeRequest = messages::decode_request(call.version, body)?;
+        let chosen = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == request.mechanism.as_str());
+        let is_another = self.session.as_ref().is_some_and(|session| Some(session.mechanism) != chosen);
+
+        let code = match chosen {
+            _ if self.exchange.is_some() || is_another => {
+                self.failure = Some("a second handshake within a login, or for another mechanism");
+                ErrorCode::IllegalSaslState
+            }
+            // The connection stays, since franz-go tries its next mechanism on it.
+            None => ErrorCode::UnsupportedSaslMechanism,
+            Some(mechanism) => {
+                self.exchange = Some(Exchange { mechanism, is_bare: call.version == 0, scram: None });
+                if self.access().admits(&self.caller).is_ok() {
+                    self.began = Instant::now();
+                    self.requests = 0;
+                }
+                ErrorCode::None
+            }
+        };
+        let mechanisms = Mechanism::ALL.map(|mechanism| Str::from_static(mechanism.name())).into();
+        let response = SaslHandshakeResponse { error_code: code.code(), mechanisms, ..Default::default() };
+        Ok(messages::encode_response(call.correlation_id, call.version, &response)?)
+    }
+
+    async fn authenticate(&mut self, call: &Call, body: Bytes) -> Result<Bytes, Error> {
+        let request: SaslAuthenticateRequest = messages::decode_request(call.version, body)?;
+        let mut response = SaslAuthenticateResponse { error_message: None, ..Default::default() };
+        let mut fail = |code: ErrorCode, message: String| {
+            response.error_code = code.code();
+            response.error_message = Some(message.into());
+            Some("the login has failed")
+        };
+
+        match self.step(&request.auth_bytes).await {
+            Ok(token) => response.auth_bytes = token,
+            Err(Error::Access(wrong @ Refusal::WrongLogin)) => {
+                self.failure = fail(ErrorCode::SaslAuthenticationFailed, format!("Authentication failed: {wrong}"));
+            }
+            Err(Error::Refused(why)) => self.failure = fail(ErrorCode::IllegalSaslState, why.to_owned()),
+            Err(other) => return Err(other),
+        }
+        if self.exchange.is_none() && self.failure.is_none() && call.version >= 1 {
+            let lifetime_ms = self.access().settings().login_lifetime.as_millis();
+            response.session_lifetime_ms = i64::try_from(lifetime_ms).unwrap_or(i64::MAX);
+        }
+        Ok(messages::encode_response(call.correlation_id, call.version, &response)?)
+    }
+
+    /// Takes the client's next token, and returns the server's.
+    async fn step(&mut self, token: &[u8]) -> Result<Bytes, Error> {
+        let mut exchange = self.exchange.take().ok_or(Error::Refused("SaslAuthenticate without a SaslHandshake"))?;
+        let access = self.access().clone();
+        let (principal, last) = match (exchange.mechanism, exchange.scram.take()) {
+            (Mechanism::Plain, _) => match Plain::read(token) {
+                Ok(Plain { identity, name, password }) if identity.is_empty() || identity == name => {
+                    (access.log_in(&self.caller, name, password, Known::Users).await?, String::new())
+                }
+                _ => return Err(access.refuse_login(&self.caller).await.into()),
+            },
+            (Mechanism::Scram(_), Some(scram)) => access.end_scram(&self.caller, scram, token).await?,
+            (Mechanism::Scram(algorithm), None) => {
+                let Ok(greeting) = Greeting::read(token) else {
+                    return Err(access.refuse_login(&self.caller).await.into());
+                };
+                let scram = access.begin_scram(algorithm, greeting);
+                let challenge = scram.challenge().to_owned();
+                self.exchange = Some(Exchange { scram: Some(scram), ..exchange });
+                return Ok(challenge.into());
+            }
+        };
+
+        if self.session.is_some() && principal != self.caller.principal {
+            return Err(access.refuse_login(&self.caller).await.into());
+        }
+        self.begin_session(exchange.mechanism, principal);
+        Ok(last.into())
+    }
+
+    fn begin_session(&mut self, mechanism: Mechanism, principal: Principal) {
+        let lifetime = self.access().settings().login_lifetime;
+        let ends = Instant::now().checked_add(lifetime).filter(|_| !lifetime.is_zero());
+        self.session = Some(Session { mechanism, ends });
+        self.caller = Arc::new(self.caller.as_principal(principal));
+        self.visit = None;
+    }
+}
+
+/// Whether a client may send this request before it has logged in.
+pub(super) fn is_greeting(api: ApiKey) -> bool {
+    matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+}

@@ -1,0 +1,71 @@
+//! Acknowledgements. Those that arrive together for one consumer are settled together.
+//! Invariant: one with a reply subject is confirmed only after its commit.
+use std::collections::BTreeMap;
+
+use model::stream::Receipt;
+use node_core::access::Read;
+use node_core::subjects::Inbox;
+
+use super::client::Client;
+use super::failure::Result;
+use super::{pull, receipt};
+
+/// The acknowledgements that are read and not sent, by stream and consumer.
+#[derive(Default)]
+pub struct Acks(BTreeMap<String, Batch>);
+
+#[derive(Default)]
+pub struct Batch {
+    /// The names of the stream and of the consumer, with a dot between them.
+    names: String,
+    receipts: Vec<Receipt>,
+    confirmed_to: Vec<Inbox>,
+}
+
+impl Acks {
+    /// Takes an acknowledgement, unless it is malformed. Returns the pull that `+NXT` asks for.
+    pub fn add(&mut self, subject: &str, body: &[u8], inbox: Option<Inbox>) -> Option<pull::Asked> {
+        let (names, receipt) = receipt::read(subject, body)?;
+        let (stream, consumer) = names.split_once('.')?;
+        if !self.0.contains_key(names) {
+            self.0.insert(names.to_owned(), Batch { names: names.to_owned(), ..Batch::default() });
+        }
+        let batch = self.0.get_mut(names)?;
+        batch.receipts.push(receipt);
+
+        match body.strip_prefix(b"+NXT") {
+            Some(request) => return Some(pull::Asked::new(stream, consumer, request, inbox?)),
+            None => batch.confirmed_to.extend(inbox),
+        }
+        None
+    }
+
+    pub fn pop(&mut self) -> Option<Batch> {
+        self.0.pop_first().map(|(_, batch)| batch)
+    }
+}
+
+impl Batch {
+    pub fn bytes(&self) -> usize {
+        size_of_val(&self.receipts[..]) + self.confirmed_to.iter().map(|inbox| inbox.subject().len()).sum::<usize>()
+    }
+}
+
+/// A failure leaves the messages pending, and a client that wants a confirmation without one.
+pub async fn send(client: &Client, batch: Batch) {
+    let Batch { names, receipts, confirmed_to } = batch;
+    let (stream, name) = names.split_once('.').unwrap_or_default();
+    let settling = async {
+        let cursor = client.cursor_for(Read, stream, name).await?;
+        Result::Ok(client.settle_leases(&cursor, &receipts).await?)
+    };
+
+    match settling.await {
+        Ok(()) => confirmed_to.iter().for_each(|inbox| client.answer(inbox, &[], &[])),
+        Err(failure) if failure.is_gone() => {
+            confirmed_to.iter().for_each(|inbox| client.no_responders(inbox, "$JS.ACK"))
+        }
+        Err(failure) if failure.code == 403 => client.violate(&format!("$JS.ACK.{names}")),
+        Err(_) => {}
+    }
+}

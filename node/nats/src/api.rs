@@ -1,0 +1,110 @@
+//! JetStream's requests: finds the one that a subject names, and answers with its JSON or its error.
+mod consumers;
+mod messages;
+mod streams;
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use node_core::cursors::Stream;
+use node_core::subjects::Inbox;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::client::Client;
+use super::failure::{Failure, Result};
+use super::info::node_name;
+
+/// Clients wait for seconds, so a request that takes this long is given up.
+const WITHIN: Duration = Duration::from_secs(60);
+/// The names, and the descriptions, of one page of a list.
+const NAMES_MAX: usize = 1_024;
+const DESCRIPTIONS_MAX: usize = 256;
+
+/// `asked` is the request's subject without `$JS.API.`.
+pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<Inbox>) {
+    let _turn = client.turns.acquire().await;
+    let is_get = asked.contains(".GET.");
+    let _budget =
+        if is_get { Some(client.shared.budget.fetch(client.shared.config.payload_bytes_max).await) } else { None };
+    if let Some(names) = asked.strip_prefix("DIRECT.GET.") {
+        if let Some(inbox) = inbox {
+            drop(timeout(WITHIN, Box::pin(messages::direct(client, names, request, &inbox))).await);
+        }
+        return;
+    }
+
+    let Ok((kind, outcome)) = timeout(WITHIN, Box::pin(dispatch(client, asked, request))).await else { return };
+    client.shared.answered.fetch_add(1, Relaxed);
+    client.shared.failed.fetch_add(outcome.is_err().into(), Relaxed);
+    let mut answer = outcome.unwrap_or_else(|failure| json!({"error": failure}));
+    answer["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
+    if let Some(inbox) = inbox {
+        client.outbox.room().await;
+        client.answer_json(&inbox, &answer);
+    }
+}
+
+/// The kind of the response, and its fields.
+async fn dispatch(client: &Client, asked: &str, request: &[u8]) -> (&'static str, Result<Value>) {
+    match asked.split('.').collect::<Vec<_>>()[..] {
+        ["INFO"] => ("account_info", streams::account(client).await),
+        ["STREAM", "CREATE", name] => ("stream_create", streams::create(client, name, request).await),
+        ["STREAM", "UPDATE", name] => ("stream_update", streams::update(client, name, request).await),
+        ["STREAM", "INFO", name] => ("stream_info", streams::info(client, name, request).await),
+        ["STREAM", "DELETE", name] => ("stream_delete", streams::delete(client, name).await),
+        ["STREAM", "NAMES"] => ("stream_names", streams::names(client, request).await),
+        ["STREAM", "LIST"] => ("stream_list", streams::list(client, request).await),
+
+        ["STREAM", "PURGE", name] => ("stream_purge", messages::purge(client, name, request).await),
+        ["STREAM", "MSG", "GET", name] => ("stream_msg_get", messages::get(client, name, request).await),
+        ["STREAM", "MSG", "DELETE", name] => ("stream_msg_delete", messages::delete(client, name, request).await),
+
+        ["CONSUMER", "CREATE", stream, ref rest @ ..] | ["CONSUMER", "DURABLE", "CREATE", stream, ref rest @ ..] => {
+            ("consumer_create", Box::pin(consumers::create(client, stream, rest, request)).await)
+        }
+        ["CONSUMER", "INFO", stream, name] => ("consumer_info", consumers::info(client, stream, name).await),
+        ["CONSUMER", "DELETE", stream, name] => ("consumer_delete", consumers::delete(client, stream, name).await),
+        ["CONSUMER", "NAMES", stream] => ("consumer_names", consumers::names(client, stream, request).await),
+        ["CONSUMER", "LIST", stream] => ("consumer_list", consumers::list(client, stream, request).await),
+        _ => ("unknown", Err(Failure::bad_request(format!("the request $JS.API.{asked} is not supported")))),
+    }
+}
+
+/// A request for a list.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Listing {
+    offset: usize,
+    /// Only the streams that listen to a subject of this pattern.
+    subject: String,
+}
+
+impl Listing {
+    fn part<T>(&self, all: Vec<T>, limit: usize) -> (Vec<T>, Value) {
+        let page = json!({"total": all.len(), "offset": self.offset, "limit": limit});
+        (all.into_iter().skip(self.offset).take(limit).collect(), page)
+    }
+}
+
+/// The leader and the other replicas of a stream, if the cluster has several nodes. This node knows only whether a
+/// replica's node lives.
+fn cluster_of(client: &Client, stream: &Stream) -> Option<Value> {
+    let image = client.image();
+    let leader = client.leader(stream.group()).node;
+    let others = image
+        .placed(stream.group())
+        .filter(|_| image.nodes.len() > 1)?
+        .nodes()
+        .into_iter()
+        .filter(|node| Some(*node) != leader);
+    let replica = |node| {
+        let is_alive = client.is_alive(node);
+        json!({"name": node_name(node), "current": is_alive, "offline": !is_alive, "active": u8::from(is_alive)})
+    };
+    let replicas: Vec<Value> = others.map(replica).collect();
+    Some(
+        json!({"name": client.cluster_id(), "leader": leader.map(node_name).unwrap_or_default(), "replicas": replicas}),
+    )
+}

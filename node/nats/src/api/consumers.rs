@@ -1,0 +1,279 @@
+//! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases.
+use model::controller::security::Operation;
+use model::stream::{CursorView, Delivered, Leases, Refusal, Rules};
+use model::subject;
+use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
+use node_core::cursors::{Mark, NamedCursor, Span, Start, StreamError};
+use node_core::subjects::Refused;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{DESCRIPTIONS_MAX, Listing, NAMES_MAX, cluster_of};
+use crate::client::Client;
+use crate::consumer::{AckPolicy, Config, Consumer, Deliver};
+use crate::failure::{Failure, Result};
+use crate::json;
+use crate::stream::{self, Retention, Stream};
+
+/// When a cursor that never became a consumer is closed.
+const UNFINISHED_MS: i64 = 10_000;
+
+#[derive(Deserialize)]
+struct Creation {
+    config: Config,
+    /// `create`, `update`, or empty for either.
+    #[serde(default)]
+    action: String,
+}
+
+/// `named` are the words that follow the stream in the request's subject: the consumer's name, and its filter.
+pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8]) -> Result<Value> {
+    let Creation { config, action } = json::parse(request)?;
+    let config = config.complete(named.first().copied())?;
+    let cursor = client.cursor_for(Read, stream, &config.name).await?;
+    if named.len() > 1 && named[1..].join(".") != config.filter_subject {
+        return Err(Failure::new(
+            400,
+            10131,
+            "consumer create request did not match filtered subject from create subject",
+        ));
+    }
+    if !config.push.deliver_subject.is_empty() {
+        client.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
+            Refused::Forbidden(forbidden) => forbidden.into(),
+            refused => Failure::new(400, 10112, format!("invalid push consumer deliver subject: {refused}")),
+        })?;
+    }
+
+    let of_stream = client.listening(&cursor.stream).map(|it| Stream::of(&it.rules).config).unwrap_or_default();
+    check_among_others(client, &cursor, &config, &of_stream).await?;
+    let seen = client.access().authorize(&client.caller, Describe, NamedCursor::clone(&cursor))?;
+    let view = match client.describe_cursor(&seen).await {
+        Err(StreamError::Refused(Refusal::NoCursor)) if action == "update" => {
+            return Err(Failure::new(400, 10149, "consumer does not exist"));
+        }
+        Err(StreamError::Refused(Refusal::NoCursor)) => {
+            match open(client, &cursor, &config, &of_stream).await {
+                // Workers that start side by side all create their consumer.
+                Ok(()) | Err(Failure { err_code: 10013, .. }) => client.describe_cursor(&seen).await?,
+                Err(failure) => return Err(failure),
+            }
+        }
+        view => view?,
+    };
+
+    let known = Consumer::of(&view).map_err(|_| StreamError::Refused(Refusal::Exists))?;
+    if known.config == config {
+        return describe(client, &cursor, &view);
+    }
+    if action == "create" {
+        return Err(Failure::new(400, 10148, "consumer already exists"));
+    }
+    config.check_update(&known.config)?;
+    let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
+    let rules = rules(client, &cursor, &Consumer { config, ..known }, view.rules)?;
+    client.replace_rules(&cursor, view.born, rules).await?;
+    if let Some(offset) = again {
+        client.seek_cursor(&cursor, Start::Offset(offset)).await?;
+    }
+    describe(client, &cursor, &client.describe_cursor(&seen).await?)
+}
+
+/// Where a new filter begins, since the leader has sifted ahead by the old one. Order and redrive leave unread messages
+/// among the delivered ones.
+fn undelivered_from(view: &CursorView) -> i64 {
+    let oldest = view.oldest.filter(|_| view.rules.ordered_by.is_some() || view.progress.revived > 0);
+    view.leases.delivered.next.min(oldest.unwrap_or(i64::MAX))
+}
+
+/// A stream may bound its consumers, and a work queue gives each message to one of them.
+async fn check_among_others(
+    client: &Client,
+    cursor: &NamedCursor,
+    config: &Config,
+    stream: &stream::Config,
+) -> Result<()> {
+    let is_work_queue = stream.retention == Retention::WorkQueue;
+    if !is_work_queue && stream.max_consumers <= 0 {
+        return Ok(());
+    }
+    let mut others = client.cursors_of(&client.stream_for(Describe, cursor.stream.name()).await?).await?;
+    others.retain(|other| other.name != cursor.name && other.rules.leases.is_some());
+
+    let own = config.filter();
+    let competes = |other: &CursorView| {
+        let theirs = other.rules.leases.as_ref().map_or(&[][..], |leases| &leases.subjects);
+        own.is_empty()
+            || theirs.is_empty()
+            || own.iter().any(|one| theirs.iter().any(|other| subject::overlap(one, other)))
+    };
+    let objections = [
+        ((1..=others.len() as i64).contains(&stream.max_consumers), 10026, "maximum consumers limit reached"),
+        (
+            is_work_queue && config.acks.ack_policy != AckPolicy::Explicit,
+            10098,
+            "workqueue stream requires explicit ack",
+        ),
+        (
+            is_work_queue && config.start.deliver_policy != Deliver::All,
+            10101,
+            "consumer must be deliver all on workqueue stream",
+        ),
+        (
+            is_work_queue && own.is_empty() && !others.is_empty(),
+            10099,
+            "multiple non-filtered consumers not allowed on workqueue stream",
+        ),
+        (is_work_queue && others.iter().any(competes), 10100, "filtered consumer not unique on workqueue stream"),
+    ];
+    objections.into_iter().find(|(holds, ..)| *holds).map_or(Ok(()), |(_, code, why)| Err(Failure::new(400, code, why)))
+}
+
+/// `before` with what the consumer's configuration sets.
+fn rules(client: &Client, cursor: &NamedCursor, consumer: &Consumer, before: Rules) -> Result<Rules> {
+    let delivery_limit = json::limit(consumer.config.acks.max_deliver).map(|limit| limit.min(u32::MAX.into()) as u32);
+    let rules = Rules { delivery_limit, leases: Some(Box::new(consumer.leases()?)), ..before };
+    let changes = consumer.config.rules();
+    if changes.is_empty() {
+        return Ok(rules);
+    }
+    let permit = client.access().authorize(&client.caller, AlterConfigs, cursor.clone())?;
+    Ok(client.with_changes(&client.caller, &permit, rules, &changes)?)
+}
+
+async fn open(
+    client: &Client,
+    cursor: &Permit<Read, NamedCursor>,
+    config: &Config,
+    stream: &stream::Config,
+) -> Result<()> {
+    let consumer = Consumer { config: config.clone(), created_ms: client.clock().wall_ms(), digest: 0 };
+    let rules = rules(client, cursor, &consumer, Rules::default())?;
+    let offsets = first_offsets(client, cursor, config, stream).await?;
+    let from = Start::Offset(offsets[0]);
+    let between: Vec<(i64, i64)> =
+        offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
+    if between.is_empty() {
+        return Ok(client.open_with(cursor, from, rules).await?);
+    }
+
+    // Nobody may take from the cursor until it has passed over the older messages of each subject.
+    let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), ..Leases::default() }));
+    client.open_with(cursor, from, Rules { leases, ..Rules::default() }).await?;
+    client.skip(cursor, &between).await?;
+    let born =
+        client.describe_cursor(&client.cursor_for(Describe, cursor.stream.name(), &cursor.name).await?).await?.born;
+    Ok(client.replace_rules(cursor, born, rules).await?)
+}
+
+/// The ascending offsets with which the consumer begins; it gets everything from the last of them on.
+async fn first_offsets(
+    client: &Client,
+    cursor: &NamedCursor,
+    config: &Config,
+    of_stream: &stream::Config,
+) -> Result<Vec<i64>> {
+    let stream = client.stream_for(Read, cursor.stream.name()).await?;
+    let offset_of = async |mark| {
+        Result::Ok(client.read(&stream, Span { confirmed: true, ..Span::tail(mark, 0) }).await?.rest.start)
+    };
+    let mut patterns = config.filter();
+    if patterns.is_empty() {
+        patterns.push(subject::REST.to_owned());
+    }
+
+    let start = &config.start;
+    let is_one_subject = matches!(&patterns[..], [only] if !subject::has_wildcard(only));
+    Ok(match start.deliver_policy {
+        Deliver::All => vec![0],
+        Deliver::LastPerSubject if of_stream.limits.max_msgs_per_subject == 1 => vec![0],
+        Deliver::New => vec![offset_of(Mark::END).await?],
+        Deliver::ByStartSequence => vec![i64::try_from(start.opt_start_seq - 1).unwrap_or(i64::MAX)],
+        Deliver::ByStartTime => vec![offset_of(Mark::TimeMs(json::time_ms(&start.opt_start_time)?)).await?],
+        Deliver::LastPerSubject if !is_one_subject => {
+            let end = offset_of(Mark::END).await?;
+            let found = client.subjects_in(&stream, &patterns, end).await?;
+            let mut offsets: Vec<i64> = found.into_values().map(|found| found.last).chain([end]).collect();
+            offsets.sort_unstable();
+            offsets
+        }
+        Deliver::Last | Deliver::LastPerSubject => {
+            let end = offset_of(Mark::END).await?;
+            let mut last = None;
+            for pattern in &patterns {
+                let newest = Span { backwards: true, ..Span::tail(Mark::START, 1) }.within(&(last.unwrap_or(0)..end));
+                last = client
+                    .search(&stream, newest, pattern)
+                    .await?
+                    .entries
+                    .first()
+                    .map(|it| it.position.offset)
+                    .or(last);
+            }
+            vec![last.unwrap_or(end)]
+        }
+    })
+}
+
+pub async fn info(client: &Client, stream: &str, name: &str) -> Result<Value> {
+    let cursor = client.cursor_for(Describe, stream, name).await?;
+    describe(client, &cursor, &client.describe_cursor(&cursor).await?)
+}
+
+fn describe(client: &Client, cursor: &NamedCursor, view: &CursorView) -> Result<Value> {
+    let Consumer { config, created_ms, .. } = Consumer::of(view)?;
+    let has_acks = config.acks.ack_policy != AckPolicy::None;
+    let place = |at: Delivered| json!({"consumer_seq": at.sequence, "stream_seq": at.next});
+    let mut answer = json!({
+        "stream_name": cursor.stream.name(), "name": cursor.name, "created": json::time(Some(created_ms)), "config": config,
+        "delivered": place(view.leases.delivered),
+        "ack_floor": place(if has_acks { view.leases.floor } else { view.leases.delivered }),
+        "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },
+        "num_redelivered": view.leases.redelivered, "num_pending": view.unread,
+        "num_waiting": if config.push.deliver_subject.is_empty() { client.waiting_for(cursor) } else { 0 },
+    });
+
+    if view.leases.active_ms.is_some() {
+        answer["delivered"]["last_active"] = json::time(view.leases.active_ms).into();
+    }
+    if !config.push.deliver_subject.is_empty() && client.is_heard(&config.push.deliver_subject) {
+        answer["push_bound"] = true.into();
+    }
+    if let Some(cluster) = cluster_of(client, &cursor.stream) {
+        answer["cluster"] = cluster;
+    }
+    Ok(answer)
+}
+
+pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> {
+    let cursor = client.cursor_for(Delete, stream, name).await?;
+    let consumer = Consumer::of(&client.describe_cursor(&client.cursor_for(Describe, stream, name).await?).await?)?;
+    if !consumer.config.durable_name.is_empty() {
+        client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
+    }
+    client.close(&cursor).await?;
+    Ok(json!({"success": true}))
+}
+
+/// The consumers that the client may see.
+async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, CursorView)>> {
+    let stream = client.stream_for(Describe, stream).await?;
+    let named = client.cursors_of(&stream).await?.into_iter().map(|view| (stream.cursor(&view.name), view));
+    let is_shown = |(cursor, view): &(NamedCursor, CursorView)| {
+        Consumer::of(view).is_ok() && client.access().may(&client.caller, Operation::Describe, cursor)
+    };
+    Ok(named.filter(is_shown).collect())
+}
+
+pub async fn names(client: &Client, stream: &str, request: &[u8]) -> Result<Value> {
+    let (consumers, mut answer) = json::parse::<Listing>(request)?.part(all(client, stream).await?, NAMES_MAX);
+    answer["consumers"] = consumers.into_iter().map(|(cursor, _)| cursor.name).collect();
+    Ok(answer)
+}
+
+pub async fn list(client: &Client, stream: &str, request: &[u8]) -> Result<Value> {
+    let (consumers, mut answer) = json::parse::<Listing>(request)?.part(all(client, stream).await?, DESCRIPTIONS_MAX);
+    answer["consumers"] =
+        consumers.iter().map(|(cursor, view)| describe(client, cursor, view)).collect::<Result<Vec<_>>>()?.into();
+    Ok(answer)
+}

@@ -1,0 +1,150 @@
+//! The requests that read and delete single messages, and purge streams. Reads ask the leader's quorum, direct ones
+//! too, so a client never reads an old value.
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use model::stream::Unmet;
+use model::subject;
+use node_core::access::{Delete, Permit, Read};
+use node_core::cursors::{self, Entry, Mark, Span};
+use node_core::subjects::{Inbox, Purge};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use wire::nats::{self, Headers};
+
+use crate::client::Client;
+use crate::failure::{Failure, Result};
+use crate::flow::headers_of;
+use crate::json;
+use crate::stream::{Config, Stream};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    seq: u64,
+    last_by_subj: String,
+    next_by_subj: String,
+    start_time: String,
+    filter: String,
+    keep: u64,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+impl Request {
+    /// The offset of `seq`, if that is given.
+    fn offset(&self) -> Option<i64> {
+        self.seq.checked_sub(1).map(|offset| offset.min(i64::MAX as u64 - 1).cast_signed())
+    }
+
+    /// Where to look, and for which subjects.
+    fn span(&self) -> Result<(Span, &str)> {
+        if let Some(field) =
+            ["batch", "multi_last"].into_iter().find(|it| self.others.get(*it).is_some_and(json::is_set))
+        {
+            return Err(Failure::bad_request(format!("the field {field} is not supported")));
+        }
+        let from = |mark| Span { confirmed: true, ..Span::tail(mark, 1) };
+        let next = if self.next_by_subj.is_empty() { subject::REST } else { &self.next_by_subj };
+        Ok(match (self.offset(), &*self.last_by_subj, &*self.next_by_subj, &*self.start_time) {
+            (Some(offset), "", "", "") => (Span { to: Mark::Offset(offset + 1), ..from(Mark::Offset(offset)) }, next),
+            (None, "", "", "") => return Err(Failure::bad_request("bad request")),
+            (offset, "", _, "") => (from(Mark::Offset(offset.unwrap_or(0))), next),
+            (None, "", _, time) => (from(Mark::TimeMs(json::time_ms(time)?)), next),
+            (None, last, "", "") => (Span { backwards: true, ..from(Mark::START) }, last),
+            _ => return Err(Failure::bad_request("bad request")),
+        })
+    }
+}
+
+async fn find(client: &Client, stream: &Permit<Read, cursors::Stream>, request: &Request) -> Result<Entry> {
+    let (span, pattern) = request.span()?;
+    client.search(stream, span, pattern).await?.entries.into_iter().next().ok_or_else(Failure::no_message)
+}
+
+pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let stream = client.stream_for(Read, name).await?;
+    let entry = find(client, &stream, &json::parse(request)?).await?;
+
+    let time = json::time(Some(entry.record.timestamp_ms));
+    let mut message = json!({"subject": entry.subject(name), "seq": entry.position.offset + 1, "time": time});
+    let value = entry.record.value.as_deref().unwrap_or_default();
+    for (field, bytes) in [("hdrs", &headers_of(&entry).build()[..]), ("data", value)] {
+        if !bytes.is_empty() {
+            message[field] = STANDARD.encode(bytes).into();
+        }
+    }
+    Ok(json!({"message": message}))
+}
+
+/// Answers with the message itself. `names` is the stream's name, and may go on with the subject whose last is wanted.
+pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &Inbox) {
+    let (name, last) = names.split_once('.').unwrap_or((names, ""));
+    let finding = async {
+        let stream = client.stream_for(Read, name).await?;
+        let mut request: Request = json::parse(request)?;
+        request.last_by_subj += last;
+        find(client, &stream, &request).await
+    };
+
+    let entry = match finding.await {
+        Ok(entry) => entry,
+        Err(failure) if failure.is_gone() => {
+            return client.no_responders(inbox, &format!("$JS.API.DIRECT.GET.{names}"));
+        }
+        Err(failure) if failure.code == 403 => return client.violate(&format!("$JS.API.DIRECT.GET.{names}")),
+        Err(failure) if failure.code == 404 => {
+            return client.answer_status(inbox, Headers::status("404 Message Not Found"));
+        }
+        Err(failure) => return client.answer_status(inbox, Headers::status(&format!("408 {}", failure.description))),
+    };
+    // Clients trust these, so a publisher's headers of the same names are left out.
+    let own = [
+        ("Nats-Stream", name.to_owned()),
+        ("Nats-Subject", entry.subject(name).into_owned()),
+        ("Nats-Sequence", (entry.position.offset + 1).to_string()),
+        ("Nats-Time-Stamp", json::time(Some(entry.record.timestamp_ms))),
+    ];
+    let stored = headers_of(&entry).build();
+    let stored =
+        nats::fields(&stored).filter(|(name, _)| !own.iter().any(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes())));
+    let headers = stored.fold(Headers::default(), |block, (name, value)| block.with(name, value));
+    let headers = own.iter().fold(headers, |block, (name, value)| block.with(name, value));
+    client.outbox.room().await;
+    client.answer(inbox, &headers.build(), entry.record.value.as_deref().unwrap_or_default());
+}
+
+pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let stream = client.stream_for(Delete, name).await?;
+    if config_unless_sealed(client, &stream)?.deny_delete {
+        return Err(Failure::new(500, 10057, "message delete not permitted"));
+    }
+    let offset = json::parse::<Request>(request)?.offset().ok_or_else(|| Failure::bad_request("bad request"))?;
+    match client.delete_message(&stream, offset).await? {
+        true => Ok(json!({"success": true})),
+        false => Err(Failure::new(500, 10057, "no message found")),
+    }
+}
+
+pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let stream = client.stream_for(Delete, name).await?;
+    if config_unless_sealed(client, &stream)?.deny_purge {
+        return Err(Failure::new(500, 10110, "stream purge not permitted"));
+    }
+    let request: Request = json::parse(request)?;
+    if (request.seq > 0 && request.keep > 0) || !(request.filter.is_empty() || subject::is_valid(&request.filter)) {
+        return Err(Failure::bad_request("bad request"));
+    }
+
+    client.audit(format_args!("purge of stream {name}"));
+    let purge = Purge {
+        before: request.offset(),
+        keep: request.keep,
+        pattern: Some(request.filter).filter(|it| !it.is_empty()),
+    };
+    Ok(json!({"success": true, "purged": client.purge(&stream, purge).await?}))
+}
+
+fn config_unless_sealed(client: &Client, stream: &cursors::Stream) -> Result<Config> {
+    let config = Stream::of(&client.listening(stream)?.rules).config;
+    if config.sealed { Err(Unmet::Sealed.into()) } else { Ok(config) }
+}

@@ -1,0 +1,186 @@
+//! The requests that make, change, describe, list and delete streams.
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::{StreamExt, stream};
+use model::controller::topology::SubjectStream;
+use model::subject;
+use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
+use node_core::cursors;
+use node_core::subjects::StreamFailure;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{DESCRIPTIONS_MAX, Listing, NAMES_MAX, cluster_of};
+use crate::client::Client;
+use crate::failure::{Failure, Result};
+use crate::json;
+use crate::stream::{Config, Stream};
+
+/// The streams whose leaders are asked at a time.
+const AT_ONCE: usize = 32;
+/// The subjects of one page.
+const SUBJECTS_MAX: usize = 100_000;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct InfoRequest {
+    subjects_filter: String,
+    offset: usize,
+}
+
+pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let config = Config::read(name, request)?;
+    if config.sealed {
+        return Err(Failure::stream_config("stream configuration for create can not be sealed"));
+    }
+    let new = Stream { config, created_ms: Some(client.clock().wall_ms()) };
+
+    // Programs create their streams at each start, often side by side.
+    let made = match client.stream_for(Describe, name).await {
+        Err(StreamFailure::Missing) => client.put_stream(name, None, new.rules()?).await.map(|()| true),
+        found => found.map(|_| false),
+    };
+    let stream = match (client.stream_for(Describe, name).await, &made) {
+        (Ok(stream), _) => stream,
+        // A topic of several partitions is no stream, and keeps its name all the same.
+        (Err(StreamFailure::Missing), Err(_)) if client.image().would_take_topic(&client.vhost, name) => {
+            return Err(StreamFailure::Foreign(name.to_owned()).into());
+        }
+        (Err(failure), _) => return Err(made.err().unwrap_or(failure).into()),
+    };
+    if Stream::of(&client.listening(&stream)?.rules).config != new.config {
+        return Err(Failure::new(400, 10058, "stream name already in use with a different configuration"));
+    }
+
+    let mut answer = describe(client, &stream).await?;
+    if matches!(made, Ok(true)) {
+        answer["did_create"] = true.into();
+    }
+    Ok(answer)
+}
+
+pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let config = Config::read(name, request)?;
+    let stream = client.stream_for(Describe, name).await?;
+    let listening = client.listening(&stream)?;
+    let known = Stream::of(&listening.rules);
+    // A restore may have lifted the limit of age.
+    if config != known.config || known.rules()?.keeping.age_ms != listening.rules.keeping.age_ms {
+        client.access().authorize(&client.caller, AlterConfigs, &listening.stream)?;
+        config.check_update(&known.config)?;
+        client.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
+        client.audit(format_args!("update of stream {name}"));
+    }
+    describe(client, &stream).await
+}
+
+pub async fn delete(client: &Client, name: &str) -> Result<Value> {
+    let stream = client.stream_for(Delete, name).await?;
+    client.audit(format_args!("deletion of stream {name}"));
+    client.delete_listening(&stream).await?;
+    Ok(json!({"success": true}))
+}
+
+pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+    let InfoRequest { subjects_filter, offset } = json::parse(request)?;
+    let mut answer = describe(client, &client.stream_for(Describe, name).await?).await?;
+    if subjects_filter.is_empty() {
+        return Ok(answer);
+    }
+
+    let end = answer["state"]["last_seq"].as_i64().unwrap_or(0);
+    let all = client.subjects_in(&client.stream_for(Read, name).await?, &[subjects_filter], end).await?;
+    for (field, number) in [("total", all.len()), ("offset", offset), ("limit", SUBJECTS_MAX)] {
+        answer[field] = number.into();
+    }
+    let page = all.into_iter().skip(offset).take(SUBJECTS_MAX).map(|(subject, found)| (subject, found.count.into()));
+    let page: Map<String, Value> = page.collect();
+    if !page.is_empty() {
+        answer["state"]["subjects"] = page.into();
+    }
+    Ok(answer)
+}
+
+async fn describe(client: &Client, stream: &Permit<Describe, cursors::Stream>) -> Result<Value> {
+    let known = client.listening(stream).map_or_else(|_| Stream::foreign(stream.name()), |it| Stream::of(&it.rules));
+    let usage = client.usage(stream).await?;
+    let view = usage.view;
+
+    let mut state = json!({
+        "messages": view.length, "bytes": usage.bytes, "consumer_count": view.cursors,
+        "first_seq": if view.next > 0 { view.start + 1 } else { 0 }, "first_ts": json::time(usage.first_ms),
+        "last_seq": view.next, "last_ts": json::time(usage.last_ms),
+    });
+    let deleted = view.next.abs_diff(view.start) - view.length;
+    for (field, count) in [("num_deleted", deleted), ("num_subjects", usage.keys.unwrap_or(0))] {
+        if count > 0 {
+            state[field] = count.into();
+        }
+    }
+
+    let mut answer = json!({"config": known.config, "created": json::time(known.created_ms), "state": state});
+    if let Some(cluster) = cluster_of(client, stream) {
+        answer["cluster"] = cluster;
+    }
+    Ok(answer)
+}
+
+/// The streams that a list asks for. A search by subject must not miss a stream that another node has just made.
+async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, cursors::Stream>> {
+    let is_asked = |rules: &Arc<SubjectStream>| {
+        listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
+    };
+    let find = || client.all_listening().into_iter().filter(|(_, rules)| is_asked(rules)).map(|(stream, _)| stream);
+    if !listing.subject.is_empty() && find().next().is_none() {
+        client.check_image().await;
+    }
+    find().collect()
+}
+
+pub async fn names(client: &Client, request: &[u8]) -> Result<Value> {
+    let listing: Listing = json::parse(request)?;
+    let (streams, mut answer) = listing.part(listed(client, &listing).await, NAMES_MAX);
+    answer["streams"] = streams.iter().map(|stream| stream.name()).collect();
+    Ok(answer)
+}
+
+/// The streams whose leader does not answer are named as missing.
+pub async fn list(client: &Client, request: &[u8]) -> Result<Value> {
+    let listing: Listing = json::parse(request)?;
+    let (streams, mut answer) = listing.part(listed(client, &listing).await, DESCRIPTIONS_MAX);
+    let described = stream::iter(streams)
+        .map(|stream| async move { describe(client, &stream).await.map_err(|_| stream.name().to_owned()) });
+    let described: Vec<_> = described.buffered(AT_ONCE).collect().await;
+
+    answer["missing"] = described.iter().filter_map(|one| one.clone().err()).collect();
+    answer["streams"] = described.into_iter().flatten().collect();
+    Ok(answer)
+}
+
+/// Clients ask this before each new bucket, so the sums cover only the first page of streams.
+pub async fn account(client: &Client) -> Result<Value> {
+    let streams = client.all_listening();
+    let count = streams.len();
+    let asked = streams.into_iter().take(DESCRIPTIONS_MAX).map(|(stream, _)| stream);
+    let usages = stream::iter(asked).map(|stream| async move { client.usage(&stream).await.ok() });
+    let usages: Vec<_> = usages.buffer_unordered(AT_ONCE).collect().await;
+
+    let limits = [
+        "max_memory",
+        "max_storage",
+        "max_streams",
+        "max_consumers",
+        "max_ack_pending",
+        "memory_max_stream_bytes",
+        "storage_max_stream_bytes",
+    ];
+    let mut limits: Map<String, Value> = limits.into_iter().map(|name| (name.to_owned(), (-1).into())).collect();
+    limits.insert("max_bytes_required".to_owned(), false.into());
+    Ok(json!({
+        "memory": 0, "reserved_memory": 0, "reserved_storage": 0, "streams": count, "limits": limits,
+        "storage": usages.iter().flatten().map(|usage| usage.bytes).sum::<u64>(),
+        "consumers": usages.iter().flatten().map(|usage| usage.view.cursors).sum::<usize>(),
+        "api": {"level": 1, "total": client.shared.answered.load(Relaxed), "errors": client.shared.failed.load(Relaxed)},
+    }))
+}

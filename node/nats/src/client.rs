@@ -1,0 +1,110 @@
+//! A client as its jobs see it: its session, and the ways in which it gets answers.
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use model::GroupId;
+use model::controller::topology::SubjectStream;
+use node_core::subjects::{Inbox, Listening, Session};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::sync::{Semaphore, watch};
+use wire::nats::{Headers, Message};
+
+use super::Shared;
+use super::consumer::Consumer;
+use super::login::{Options, error_line};
+use super::outbox::Outbox;
+use super::stream::Stream;
+
+/// The requests and takes of one client that run at a time, since each may hold a page.
+const TURNS_MAX: usize = 32;
+const FLOWS_MAX: usize = 10_000;
+/// The streams, and the consumers, whose configuration a connection keeps.
+pub const REMEMBERED_MAX: usize = 128;
+
+type Known = (Arc<SubjectStream>, Arc<Stream>);
+
+pub struct Client {
+    pub shared: Arc<Shared>,
+    pub session: Session,
+    pub options: Options,
+    pub outbox: Arc<Outbox>,
+    pub turns: Semaphore,
+    /// The places for its pulls and pushes.
+    pub flows: Arc<Semaphore>,
+    /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
+    pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
+    /// The streams that the client has published to, with the rules that each was read from.
+    streams: Mutex<BTreeMap<GroupId, Known>>,
+    /// Whether the client is connected; marked as changed whenever one of its subscriptions ends.
+    pub is_here: watch::Sender<bool>,
+}
+
+impl Deref for Client {
+    type Target = Session;
+
+    fn deref(&self) -> &Session {
+        &self.session
+    }
+}
+
+impl Client {
+    pub fn new(shared: Arc<Shared>, session: Session, options: Options) -> Self {
+        Self {
+            outbox: Arc::new(Outbox::new(shared.behind.clone(), shared.config().limits.request_memory_bytes)),
+            shared,
+            session,
+            options,
+            turns: Semaphore::new(TURNS_MAX),
+            flows: Arc::new(Semaphore::new(FLOWS_MAX)),
+            consumers: Mutex::default(),
+            streams: Mutex::default(),
+            is_here: watch::Sender::new(true),
+        }
+    }
+
+    pub fn stream_of(&self, listening: &Listening) -> Arc<Stream> {
+        let mut streams = self.streams.lock();
+        let known = streams.get(&listening.stream.group()).filter(|(rules, _)| Arc::ptr_eq(rules, &listening.rules));
+        if let Some((_, stream)) = known {
+            return stream.clone();
+        }
+
+        if streams.len() >= REMEMBERED_MAX {
+            streams.pop_first();
+        }
+        let stream = Arc::new(Stream::of(&listening.rules));
+        streams.insert(listening.stream.group(), (listening.rules.clone(), stream.clone()));
+        stream
+    }
+
+    pub fn answer(&self, inbox: &Inbox, headers: &[u8], payload: &[u8]) {
+        self.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, None);
+    }
+
+    pub fn answer_json(&self, inbox: &Inbox, json: &Value) {
+        self.answer(inbox, &[], json.to_string().as_bytes());
+    }
+
+    pub fn answer_status(&self, inbox: &Inbox, status: Headers) {
+        self.answer(inbox, &status.build(), &[]);
+    }
+
+    /// Tells a client that has asked for it that nobody listens to the subject of its request.
+    pub fn no_responders(&self, inbox: &Inbox, subject: &str) {
+        if self.options.no_responders && self.options.headers {
+            self.answer_status(inbox, Headers::status("503").with("Nats-Subject", subject));
+        }
+    }
+
+    /// Tells the client that it lacks a right, where no answer can.
+    pub fn violate(&self, subject: &str) {
+        self.outbox.put_line(&error_line(&format!("Permissions Violation for Publish to \"{subject}\"")));
+    }
+
+    /// Notes a deletion or a changed setting in the audit log.
+    pub fn audit(&self, action: impl std::fmt::Display) {
+        self.access().note_change(&self.caller, action);
+    }
+}

@@ -1,0 +1,154 @@
+//! One client connection: reading, its jobs and writing, side by side in one task.
+//! Invariant: the publishes and acknowledgements that a client has sent are carried out although it closes at once.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::{BoxFuture, join};
+use futures::stream::FuturesUnordered;
+use model::controller::security::Resource;
+use node_core::access::Read;
+use node_core::seams::{Stop, Stream};
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::client::Client;
+use super::info::{Greeting, Situation};
+use super::input::Input;
+use super::login::{LoggedIn, error_line, log_in};
+use super::outbox::Unwritten;
+use super::{LISTENER, Shared};
+
+/// The clients of a drained node are closed one by one within this time, so that they do not all arrive at once.
+const MOVE_WITHIN_MS: u64 = 5_000;
+/// How long a client has to read the last bytes. Closing with unread input resets the connection, and loses them.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Serves one connection until either side ends it. Without `has_place` it is refused.
+pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+    let peer = stream.peer_addr();
+    stream.keep_alive();
+    let logged_in = tokio::select! {
+        biased;
+        logged_in = Box::pin(log_in(stream, &shared, has_place)) => logged_in,
+        () = stop.stopped() => return,
+    };
+    let ended = match logged_in {
+        Ok(logged_in) => Box::pin(converse(logged_in, shared.clone(), &stop)).await,
+        Err(why) => Err(why),
+    };
+
+    if let Err(why) = ended {
+        shared.metrics().connections_failed.get_or_create(&LISTENER).inc();
+        tracing::debug!(%peer, why, "nats connection closed");
+    }
+}
+
+async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Result<(), String> {
+    let LoggedIn { stream, session, options, greeting, told } = logged_in;
+    let _visit = session.access().visit(&session.caller);
+    let client = Client::new(shared, session, options);
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let (jobs, begun) = mpsc::unbounded_channel();
+    let (has_answered, answered) = tokio::sync::oneshot::channel();
+
+    let reading = async {
+        let mut input = Input::new(&client, jobs, has_answered);
+        let mut has_left = false;
+        let ended = tokio::select! {
+            biased;
+            why = client.access().revoked(|| may_stay(&client)) => Err(why),
+            () = client.outbox.cut_off() => Ok(()),
+            () = stop.stopped() => {
+                tell(&client, &greeting.line(&client.shared, true));
+                Ok(())
+            }
+            () = inform(&client, greeting, told, answered) => Ok(()),
+            ended = input.read_all(&mut reader) => {
+                has_left = true;
+                ended
+            }
+        };
+        if let Err(why) = &ended {
+            client.outbox.put_line(&error_line(why));
+            client.outbox.close();
+        }
+        client.is_here.send_replace(false);
+        // A client that is sent away keeps its subscriptions until it has the answers of its jobs.
+        (ended, Some(input.into_subscriptions()).filter(|_| !has_left))
+    };
+    let working = async {
+        let ((), (ended, _subscriptions)) = join(run_jobs(begun), reading).await;
+        client.outbox.close();
+        ended
+    };
+
+    let (written, ended) = join(client.outbox.write_all(&mut writer), working).await;
+    match written {
+        Ok(()) if !stop.is_stopped() => linger(reader).await,
+        Err(slow @ Unwritten::Slow) => {
+            client.metrics().traffic.subjects.slow_consumers.inc();
+            tracing::info!(address = %greeting.from, "a NATS client is closed, because it does not read its messages");
+            return Err(slow.to_string());
+        }
+        _ => {}
+    }
+    ended
+}
+
+/// Ends when no job is left and none can come.
+async fn run_jobs(mut begun: mpsc::UnboundedReceiver<BoxFuture<'_, ()>>) {
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = running.next() => {}
+            Some(job) = begun.recv() => running.push(job),
+            else => return,
+        }
+    }
+}
+
+fn may_stay(client: &Client) -> Result<(), String> {
+    let access = client.access();
+    let is_let_in = access.admits(&client.caller).is_ok()
+        && access.authorize(&client.caller, Read, Resource::vhost(&client.vhost)).is_ok();
+    if is_let_in { Ok(()) } else { Err("User Authentication Revoked".to_owned()) }
+}
+
+/// Tells the client of changes among the nodes, from its first PONG on. Ends when the client should go to another node,
+/// because this one is drained. That holds for a new connection too, since clients pick among all nodes that they know.
+async fn inform(client: &Client, greeting: Greeting, mut told: String, answered: tokio::sync::oneshot::Receiver<()>) {
+    let mut situation = client.shared.situation.subscribe();
+    let _or_never = answered.await;
+    loop {
+        let now = situation.borrow_and_update().clone();
+        let line = greeting.line(&client.shared, true);
+        if line != told {
+            tell(client, &line);
+            told = line;
+        }
+
+        if now.is_leaving && !now.serving.is_empty() {
+            sleep(Duration::from_millis(rand::random_range(0..MOVE_WITHIN_MS))).await;
+            // The drain may be over by now.
+            if Situation::of(&client.shared.rooms.cluster).is_leaving {
+                return;
+            }
+            continue;
+        }
+        let _the_client_has_the_sender = situation.changed().await;
+    }
+}
+
+/// Sends a further line INFO, if the client takes one.
+fn tell(client: &Client, line: &str) {
+    if client.options.protocol >= 1 {
+        client.outbox.put_line(line);
+    }
+}
+
+async fn linger(mut reader: impl AsyncRead + Unpin) {
+    drop(timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
+}

@@ -1,0 +1,289 @@
+//! The configuration of a consumer as JetStream's clients write it, and the rules of the cursor that it stands for.
+//! Invariant: a field that is not honoured is refused by name, unless it has no effect on deliveries.
+use model::named::is_default;
+use model::stream::{CursorView, Leases};
+use model::subject;
+use node_core::cursors::digest;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::failure::{Failure, Result};
+use super::json;
+use super::stream::{Echoed, is_name, sort_out};
+
+const NOT_SUPPORTED: [&str; 5] =
+    ["pause_until", "priority_groups", "priority_policy", "priority_timeout", "rate_limit_bps"];
+const ECHOED: [&str; 5] = ["description", "mem_storage", "metadata", "num_replicas", "sample_freq"];
+const SECOND: i64 = 1_000 * json::NANOS_PER_MS;
+/// The pending messages of a consumer that sets no limit; more would fill its cursor.
+const PENDING_MAX: u64 = 100_000;
+const NOTE_BYTES_MAX: usize = 4 << 10;
+
+/// What a cursor's note holds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Consumer {
+    pub config: Config,
+    pub created_ms: i64,
+    /// The digest of the note.
+    #[serde(skip)]
+    pub digest: u128,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Config {
+    pub name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub durable_name: String,
+    #[serde(flatten)]
+    pub start: Start,
+    #[serde(skip_serializing_if = "is_default")]
+    pub filter_subject: String,
+    #[serde(skip_serializing_if = "is_default")]
+    filter_subjects: Vec<String>,
+    replay_policy: Replay,
+    #[serde(skip_serializing_if = "is_default")]
+    pub headers_only: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    inactive_threshold: i64,
+    #[serde(flatten)]
+    pub acks: Acks,
+    #[serde(flatten)]
+    pub push: Push,
+    #[serde(flatten)]
+    pub pulls: Pulls,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Start {
+    pub deliver_policy: Deliver,
+    #[serde(skip_serializing_if = "is_default")]
+    pub opt_start_seq: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub opt_start_time: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Acks {
+    pub ack_policy: AckPolicy,
+    #[serde(skip_serializing_if = "is_default")]
+    ack_wait: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    backoff: Vec<i64>,
+    pub max_deliver: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    max_ack_pending: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Push {
+    #[serde(skip_serializing_if = "is_default")]
+    pub deliver_subject: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub deliver_group: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub idle_heartbeat: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub flow_control: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pulls {
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_waiting: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_batch: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_expires: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_bytes: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Deliver {
+    #[default]
+    All,
+    Last,
+    New,
+    ByStartSequence,
+    ByStartTime,
+    LastPerSubject,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AckPolicy {
+    #[default]
+    None,
+    All,
+    Explicit,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Replay {
+    #[default]
+    Instant,
+    Original,
+}
+
+impl Consumer {
+    /// Fails for a cursor that is no consumer, such as a group of Redis.
+    pub fn of(view: &CursorView) -> Result<Self> {
+        let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.note;
+        let consumer: Self = serde_json::from_str(note).map_err(|_| Failure::no_consumer())?;
+        Ok(Self { digest: digest(&[note.as_bytes()]), ..consumer })
+    }
+
+    pub fn leases(&self) -> Result<Leases> {
+        let Config { acks, push, inactive_threshold, .. } = &self.config;
+        // The node acknowledges for a client that does not, so that lease covers only a failure of the node.
+        let times = match acks.ack_policy {
+            AckPolicy::None => &[30 * SECOND],
+            _ if acks.backoff.is_empty() => std::slice::from_ref(&acks.ack_wait),
+            _ => &acks.backoff,
+        };
+
+        let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
+        Ok(Leases {
+            times_ms: times.iter().filter_map(|nanos| json::ms(*nanos)).collect(),
+            pending_max: json::limit(acks.max_ack_pending).unwrap_or(PENDING_MAX).min(PENDING_MAX),
+            subjects: self.config.filter(),
+            is_cumulative: acks.ack_policy == AckPolicy::All,
+            expires_ms: json::ms(*inactive_threshold),
+            pushes_to: Some(push.deliver_subject.clone()).filter(|subject| !subject.is_empty()),
+            note: note
+                .ok_or_else(|| Failure::consumer_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?,
+        })
+    }
+}
+
+impl Config {
+    /// Checks the configuration, and fills in its defaults. `name` is the one in the request's subject.
+    pub fn complete(mut self, name: Option<&str>) -> Result<Self> {
+        let given = [self.name.as_str(), &self.durable_name].into_iter().chain(name).filter(|name| !name.is_empty());
+        self.name = match given.collect::<Vec<_>>()[..] {
+            [] => format!("{:016x}", rand::random::<u64>()),
+            [first, ref others @ ..] if others.iter().all(|other| *other == first) => first.to_owned(),
+            _ => {
+                return Err(Failure::new(
+                    400,
+                    10017,
+                    "consumer name in subject does not match durable name in request",
+                ));
+            }
+        };
+        if let Some(field) = sort_out(&mut self.others, &ECHOED, &NOT_SUPPORTED) {
+            return Err(Failure::consumer_config(format!("the field {field} is not supported")));
+        }
+        self.echoed()?;
+
+        self.fill_in();
+        self.objection().map_or(Ok(self), |(code, why)| Err(Failure::new(400, code, why)))
+    }
+
+    fn echoed(&self) -> Result<Echoed> {
+        serde_json::from_value(self.others.clone().into()).map_err(Failure::consumer_config)
+    }
+
+    fn fill_in(&mut self) {
+        let or = |field: &mut i64, default| *field = if *field == 0 { default } else { *field };
+        if self.durable_name.is_empty() {
+            or(&mut self.inactive_threshold, 5 * SECOND);
+        }
+        if self.push.deliver_subject.is_empty() {
+            or(&mut self.pulls.max_waiting, 512);
+        }
+        self.others.entry("num_replicas").or_insert(0.into());
+
+        let acks = &mut self.acks;
+        acks.ack_wait = acks.backoff.first().copied().unwrap_or(acks.ack_wait);
+        or(&mut acks.max_deliver, -1);
+        if acks.ack_policy != AckPolicy::None {
+            or(&mut acks.ack_wait, 30 * SECOND);
+            or(&mut acks.max_ack_pending, 1_000);
+        }
+    }
+
+    fn objection(&self) -> Option<(u32, &'static str)> {
+        let Self { start, acks, push, pulls, .. } = self;
+        let is_push = !push.deliver_subject.is_empty();
+        let mut numbers = [self.inactive_threshold, acks.ack_wait, push.idle_heartbeat, pulls.max_waiting].into_iter();
+        let objections = [
+            (
+                !is_name(&self.name),
+                10103,
+                "a consumer name has up to 255 bytes, and no blank, '.', '*', '>', '/' or '\\'",
+            ),
+            (self.replay_policy == Replay::Original, 10012, "the field replay_policy can only be instant"),
+            (
+                numbers.any(i64::is_negative) || acks.backoff.iter().any(|it| *it <= 0),
+                10012,
+                "a time or a count is negative",
+            ),
+            (
+                !self.filter_subject.is_empty() && !self.filter_subjects.is_empty(),
+                10136,
+                "consumer cannot have both FilterSubject and FilterSubjects specified",
+            ),
+            (!self.filter().iter().all(|pattern| subject::is_valid(pattern)), 10012, "a filter subject is invalid"),
+            (
+                (start.deliver_policy == Deliver::ByStartSequence) != (start.opt_start_seq > 0),
+                10094,
+                "opt_start_seq and the deliver policy by_start_sequence need each other",
+            ),
+            (
+                (start.deliver_policy == Deliver::ByStartTime) == start.opt_start_time.is_empty(),
+                10094,
+                "opt_start_time and the deliver policy by_start_time need each other",
+            ),
+            (is_push && subject::has_wildcard(&push.deliver_subject), 10079, "consumer deliver subject has wildcards"),
+            (is_push && pulls.max_waiting != 0, 10080, "consumer in push mode can not set max waiting"),
+            (!is_push && push.idle_heartbeat > 0, 10088, "consumer idle heartbeat requires a push based consumer"),
+            (!is_push && push.flow_control, 10089, "consumer flow control requires a push based consumer"),
+            (push.flow_control && push.idle_heartbeat == 0, 10108, "consumer with flow control also needs heartbeats"),
+            ((1..SECOND / 10).contains(&push.idle_heartbeat), 10083, "consumer idle heartbeat needs to be >= 100ms"),
+        ];
+        objections.into_iter().find(|(holds, ..)| *holds).map(|(_, code, why)| (code, why))
+    }
+
+    /// Checks that the consumer may go from the `known` configuration to this one.
+    pub fn check_update(&self, known: &Self) -> Result<()> {
+        let objections = [
+            (self.start != known.start, "deliver policy"),
+            (self.acks.ack_policy != known.acks.ack_policy, "ack policy"),
+            (
+                self.push.deliver_subject.is_empty() != known.push.deliver_subject.is_empty(),
+                "the choice of push or pull",
+            ),
+            (self.push.idle_heartbeat != known.push.idle_heartbeat, "heart beats"),
+            (self.push.flow_control != known.push.flow_control, "flow control"),
+        ];
+        let objection = objections.into_iter().find(|(holds, _)| *holds);
+        objection.map_or(Ok(()), |(_, what)| Err(Failure::new(500, 10012, format!("{what} can not be updated"))))
+    }
+
+    /// The patterns of which a message must match one; none if all messages do.
+    pub fn filter(&self) -> Vec<String> {
+        let single = Some(&self.filter_subject).filter(|pattern| !pattern.is_empty());
+        let all: Vec<String> = single.into_iter().chain(&self.filter_subjects).cloned().collect();
+        if all.iter().any(|pattern| pattern == subject::REST) { Vec::new() } else { all }
+    }
+
+    /// The rules of the cursor that the metadata sets, by their names.
+    pub fn rules(&self) -> Vec<(String, String)> {
+        let metadata = self.echoed().unwrap_or_default().metadata;
+        let rule = |(key, value): (String, String)| match key.strip_prefix("flotilla.")? {
+            name @ "ordered.by" if value == "subject" => Some((name.to_owned(), "key".to_owned())),
+            name => Some((name.to_owned(), value)),
+        };
+        metadata.into_iter().filter_map(rule).collect()
+    }
+}

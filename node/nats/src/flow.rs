@@ -1,0 +1,218 @@
+//! Takes a consumer's messages and sends them to an inbox, for pulls and pushes alike. The cursor's leader knows what
+//! is pending and when it is due; a flow remembers only what its heartbeats say.
+//! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is released.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::stream::{Receipt, Verdict};
+use node_core::access::{Permit, Read, Write};
+use node_core::base::message::{REDIS_VALUE, RESERVED};
+use node_core::cursors::{Delivery, Entry, Fit, NamedCursor, Seen, StreamError, Take};
+use node_core::subjects::{Inbox, is_requester};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until};
+use wire::nats::{Headers, Message};
+
+use super::client::Client;
+use super::consumer::{AckPolicy, Consumer};
+use super::subscriber::Subscriber;
+use super::{info, json, receipt};
+
+/// The most bytes of one take.
+const TAKE_BYTES: usize = 1 << 20;
+/// What a delivery counts besides its record and the names in its reply subject.
+const DELIVERY_BYTES: usize = 80;
+
+pub struct Flow<'a> {
+    pub client: &'a Client,
+    pub cursor: NamedCursor,
+    pub inbox: Inbox,
+    /// The subscription that a push is for, and its number.
+    pub subscriber: Option<(Arc<Subscriber>, u64)>,
+    pub sent: Mutex<Sent>,
+}
+
+/// What a flow has sent last.
+#[derive(Clone)]
+pub struct Sent {
+    pub at: Instant,
+    /// The consumer's and the stream's sequence of the last message; a pull does not know them at first.
+    pub sequences: Option<(u64, i64)>,
+    /// The request of flow control that the flow waits for.
+    pub stalled_by: Option<String>,
+}
+
+/// The result of one take.
+pub struct Round {
+    pub messages: usize,
+    pub bytes: usize,
+    /// Set if a further take would find nothing, until the cursor has news.
+    pub drained: Option<Seen>,
+}
+
+/// The headers of a record, without those that only other doors read, or that only a server may set.
+pub fn headers_of(entry: &Entry) -> Headers {
+    let is_hidden = |name: &[u8]| name.starts_with(RESERVED) || name == REDIS_VALUE || is_requester(name);
+    let shown = entry.record.headers.clone().filter(|header| !is_hidden(&header.key));
+    shown.fold(Headers::default(), |block, header| block.with(&header.key, header.value.unwrap_or_default()))
+}
+
+impl Sent {
+    pub fn now(sequences: Option<(u64, i64)>) -> Mutex<Self> {
+        Mutex::new(Self { at: Instant::now(), sequences, stalled_by: None })
+    }
+}
+
+impl Flow<'_> {
+    /// Asked before each take, since a message that is taken and cannot be sent loses one of its deliveries.
+    pub fn permit(&self) -> Result<Permit<Read, NamedCursor>, StreamError> {
+        self.client.authorize_key(Write, Some(self.inbox.subject()))?;
+        if self.subscriber.is_some() {
+            self.client.authorize_key(Read, Some(self.inbox.subject()))?;
+        }
+        Ok(self.client.access().authorize(&self.client.caller, Read, self.cursor.clone())?)
+    }
+
+    pub fn is_wanted(&self) -> bool {
+        let is_subscribed = match &self.subscriber {
+            Some((subscriber, _)) => !subscriber.counts.is_over(),
+            None => self.client.is_heard(self.inbox.subject()),
+        };
+        is_subscribed && *self.client.is_here.borrow()
+    }
+
+    /// Ends once the client has gone, or has ended the subscription that gets the messages.
+    pub async fn unwanted(&self) {
+        let mut changes = self.client.is_here.subscribe();
+        while self.is_wanted() {
+            let _the_client_has_the_sender = changes.changed().await;
+        }
+    }
+
+    /// Waits until a take may find more, or the flow is not wanted. Cancel safe.
+    pub async fn news(&self, seen: Seen) -> Result<(), StreamError> {
+        let permit = self.permit()?;
+        tokio::select! {
+            biased;
+            () = self.unwanted() => Ok(()),
+            forbidden = self.client.access().revoked(|| self.permit().map(drop)) => Err(forbidden),
+            news = self.client.wait_unread(&permit, seen) => news,
+        }
+    }
+
+    /// Returns whether anybody has got the message.
+    fn send(&self, message: Message<'_>) -> bool {
+        self.sent.lock().at = Instant::now();
+        self.client.send(&self.inbox, message, self.subscriber.as_ref().map(|(_, id)| *id))
+    }
+
+    pub fn send_status(&self, status: Headers, reply: &str) {
+        self.send(Message { subject: self.inbox.subject(), reply, headers: &status.build(), payload: &[] });
+    }
+
+    /// Sends a heartbeat whenever nothing was sent for `nanos`, during elections too. Never returns.
+    pub async fn beat(&self, nanos: i64) {
+        let Some(every) = json::ms(nanos).map(|ms| Duration::from_millis(ms.unsigned_abs())) else {
+            return std::future::pending().await;
+        };
+        loop {
+            let Sent { at, sequences, stalled_by } = self.sent.lock().clone();
+            if at.elapsed() < every {
+                sleep_until(at + every).await;
+                continue;
+            }
+
+            let mut status = Headers::status("100 Idle Heartbeat");
+            if let Some((of_consumer, of_stream)) = sequences {
+                status = status.with("Nats-Last-Consumer", of_consumer.to_string());
+                status = status.with("Nats-Last-Stream", of_stream.to_string());
+            }
+            if let Some(request) = stalled_by {
+                status = status.with("Nats-Consumer-Stalled", request);
+            }
+            self.send_status(status, "");
+        }
+    }
+
+    /// Takes and sends up to `count` messages, within `bytes_max` if that is set.
+    pub async fn round(
+        &self,
+        consumer: &Consumer,
+        count: usize,
+        bytes_max: Option<usize>,
+    ) -> Result<Round, StreamError> {
+        let client = self.client;
+        client.outbox.room().await;
+        let turn = client.turns.acquire().await;
+        let (budget, granted) = client.shared.budget.fetch(TAKE_BYTES).await;
+
+        let strict = bytes_max.filter(|max| *max <= granted);
+        let overhead = DELIVERY_BYTES + self.cursor.stream.name().len() + self.cursor.name.len();
+        let fit = Fit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
+        let take = Take { consumer: info::node_name(client.node_id()), count };
+        let permit = self.permit()?;
+        let (page, leased) = client.pull(&permit, take, fit, consumer.digest).await?;
+
+        let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
+        let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
+        let mut receipts = Vec::new();
+        for (entry, delivery) in page.entries.into_iter().zip(leased.deliveries) {
+            unread -= u64::from(delivery.count == 1);
+            client.outbox.room().await;
+            let bytes = self.deliver(consumer, &entry, delivery, unread);
+            round.messages += 1;
+            round.bytes += bytes.unwrap_or(0);
+
+            let verdict = match bytes {
+                None => Verdict::Release { delay_ms: 0 },
+                Some(_) if consumer.config.acks.ack_policy == AckPolicy::None => Verdict::Accept,
+                Some(_) => continue,
+            };
+            receipts.push(Receipt { offset: entry.position.offset, deliveries: delivery.count, verdict });
+        }
+        drop((turn, budget));
+
+        if !receipts.is_empty() {
+            client.settle_leases(&permit, &receipts).await?;
+        }
+        futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
+        if receipts.iter().any(|receipt| receipt.verdict != Verdict::Accept) {
+            // A further take would only use up the deliveries of the same messages.
+            return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
+        }
+        Ok(round)
+    }
+
+    /// Returns the size of the message, if anybody has got it.
+    fn deliver(&self, consumer: &Consumer, entry: &Entry, delivery: Delivery, unread: u64) -> Option<usize> {
+        let value = entry.record.value.as_deref().unwrap_or_default();
+        let (headers, payload) = match consumer.config.headers_only {
+            true => (headers_of(entry).with("Nats-Msg-Size", value.len().to_string()), &[][..]),
+            false => (headers_of(entry), value),
+        };
+        let message = Message {
+            subject: &entry.subject(self.cursor.stream.name()),
+            reply: &receipt::subject(&self.cursor, entry, delivery, unread),
+            headers: &headers.build(),
+            payload,
+        };
+
+        self.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
+        self.send(message).then(|| message.bytes())
+    }
+
+    /// Publishes the advisory of a message that has had all its deliveries.
+    async fn advise(&self, consumer: &Consumer, offset: i64) {
+        let NamedCursor { stream, name } = &self.cursor;
+        let advisory = json!({
+            "type": "io.nats.jetstream.advisory.v1.max_deliver",
+            "id": format!("{:032x}", rand::random::<u128>()),
+            "timestamp": json::time(Some(self.client.clock().wall_ms())),
+            "stream": stream.name(), "consumer": name, "stream_seq": offset + 1,
+            "deliveries": consumer.config.acks.max_deliver.max(0),
+        });
+        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{name}", stream.name());
+        self.client.announce(&subject, advisory.to_string().as_bytes()).await;
+    }
+}

@@ -1,0 +1,94 @@
+//! The line INFO, which tells a client of this node and of the others that it may go to.
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use model::NodeId;
+use node_core::cluster::{Cluster, ListenerKind};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::Shared;
+
+/// The release of NATS whose protocol is served. Clients choose their requests by it.
+const VERSION: &str = "2.11.0+flotilla";
+/// How often the node looks whether its clients have news to get.
+const CHECK: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Situation {
+    /// The living nodes that take NATS clients and are not drained.
+    pub serving: Vec<NodeId>,
+    /// This node is drained or stops, so its clients should move.
+    pub is_leaving: bool,
+}
+
+impl Situation {
+    pub fn of(cluster: &Cluster) -> Self {
+        let image = cluster.image();
+        let listening = image.nodes.values().filter(|node| node.listeners.contains_key(ListenerKind::Nats.name()));
+        let is_leaving = |node| image.duty(node).is_some() || (node == cluster.node_id() && cluster.is_stopping());
+        let serving =
+            listening.map(|node| node.id).filter(|node| cluster.is_presumed_alive(*node) && !is_leaving(*node));
+        Self { serving: serving.collect(), is_leaving: is_leaving(cluster.node_id()) }
+    }
+}
+
+/// Keeps the situation current. Never returns.
+pub async fn follow(shared: &Shared) {
+    loop {
+        sleep(CHECK).await;
+        let now = Situation::of(&shared.rooms.cluster);
+        shared.situation.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+    }
+}
+
+pub fn has_logins(shared: &Shared) -> bool {
+    shared.rooms.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
+}
+
+pub fn node_name(node: NodeId) -> String {
+    format!("flotilla-{node}")
+}
+
+/// What INFO says of one connection.
+#[derive(Clone, Copy)]
+pub struct Greeting {
+    pub id: u64,
+    /// The address that the client connected to, and its own.
+    pub via: SocketAddr,
+    pub from: SocketAddr,
+}
+
+impl Greeting {
+    /// Only a client that may be served learns of the other nodes.
+    pub fn line(&self, shared: &Shared, is_admitted: bool) -> String {
+        let cluster = &shared.rooms.cluster;
+        let switches = cluster.access().switches();
+        let Situation { serving, is_leaving } = shared.situation.borrow().clone();
+        let addresses = serving.into_iter().filter_map(|node| cluster.node_address(node, ListenerKind::Nats, self.via));
+        let url = |(host, port): (String, u16)| match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        };
+
+        let name = node_name(shared.node_id());
+        let mut info = json!({
+            "server_id": name, "server_name": name, "version": VERSION, "proto": 1, "go": "", "api_lvl": 1,
+            "host": self.via.ip().to_canonical().to_string(), "port": self.via.port(),
+            "client_id": self.id, "client_ip": self.from.ip().to_canonical().to_string(),
+            "headers": true, "jetstream": true, "max_payload": shared.config.payload_bytes_max,
+        });
+        // Some clients look only whether a field is there, and send their password only if it is.
+        let flags = [
+            ("auth_required", has_logins(shared)),
+            ("tls_required", switches.tls_required),
+            ("tls_available", !switches.tls_required && cluster.access().has_certificate()),
+            ("ldm", is_leaving || cluster.is_stopping()),
+        ];
+        flags.into_iter().filter(|(_, is_set)| *is_set).for_each(|(name, _)| info[name] = true.into());
+        if is_admitted && shared.image().nodes.len() > 1 {
+            info["connect_urls"] = addresses.map(url).collect();
+        }
+        format!("INFO {info}\r\n")
+    }
+}

@@ -1,0 +1,339 @@
+//! Reads the operations of a client, carries out those that take no time, and begins a job for each of the others.
+//! Bounded: a job holds its bytes of the node's budget, and reading waits for that.
+//! Invariant: a request sees what the client has published and acknowledged before, unless that takes `EARLIER`.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use node_core::listening::{Allowance, Held};
+use node_core::subjects::{Inbox, Refused, Subscription};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use wire::nats::{self, Message, Next, Operation};
+
+use super::acks::{self, Acks};
+use super::client::Client;
+use super::login::error_line;
+use super::subscriber::{Event, Subscriber};
+use super::{api, publish, pull, push};
+
+/// The buffer of a busy client, and the first of an idle one. A longer operation takes budget before it is read.
+const BUFFER_BYTES: usize = 64 << 10;
+const FIRST_BYTES: usize = 4 << 10;
+/// How long such an operation may take to arrive.
+const ARRIVES_WITHIN: Duration = Duration::from_secs(30);
+const EARLIER: Duration = Duration::from_secs(1);
+const CONGESTED: Duration = Duration::from_millis(2);
+const SUBSCRIPTIONS_MAX: usize = 10_000;
+const SID_BYTES_MAX: usize = 64;
+
+pub type Subscriptions = BTreeMap<String, (Arc<Subscriber>, Subscription)>;
+
+pub struct Input<'a> {
+    client: &'a Client,
+    jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
+    allowance: Allowance,
+    /// The budget of the long operation that is being read.
+    held: Option<Held>,
+    subscriptions: Subscriptions,
+    /// A subscription is newer than the last PING.
+    has_subscribed: bool,
+    events: mpsc::UnboundedSender<Event>,
+    happened: mpsc::UnboundedReceiver<Event>,
+    acks: Acks,
+    /// Each job that later requests wait for has a receiver.
+    earlier: watch::Sender<()>,
+    /// Dropped with the first PONG.
+    has_answered: Option<oneshot::Sender<()>>,
+    is_congested: bool,
+}
+
+impl<'a> Input<'a> {
+    pub fn new(
+        client: &'a Client,
+        jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
+        has_answered: oneshot::Sender<()>,
+    ) -> Self {
+        let (events, happened) = mpsc::unbounded_channel();
+        Self {
+            client,
+            jobs,
+            allowance: client.shared.budget.connection(),
+            held: None,
+            subscriptions: BTreeMap::new(),
+            has_subscribed: false,
+            events,
+            happened,
+            acks: Acks::default(),
+            earlier: watch::Sender::new(()),
+            has_answered: Some(has_answered),
+            is_congested: false,
+        }
+    }
+
+    pub fn into_subscriptions(self) -> Subscriptions {
+        self.subscriptions
+    }
+
+    /// Reads until the client has gone. The error is the line that it gets.
+    pub async fn read_all(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<(), String> {
+        let mut bytes = Vec::with_capacity(FIRST_BYTES);
+        let mut until = None;
+        loop {
+            let count = tokio::select! {
+                biased;
+                Some(event) = self.happened.recv() => {
+                    self.follow(event);
+                    continue;
+                }
+                read = timeout_or_never(until, socket.read_buf(&mut bytes)) => read.ok_or("Stale Connection")?.unwrap_or(0),
+            };
+            if count == 0 {
+                return Ok(());
+            }
+
+            let is_busy = bytes.len() == bytes.capacity();
+            let (taken, needs) = self.take_all(&bytes).await?;
+            bytes.drain(..taken);
+            if needs > BUFFER_BYTES && self.held.is_none() {
+                self.held = Some(self.allowance.frame(needs).await);
+                until = Some(Instant::now() + ARRIVES_WITHIN);
+            } else if self.held.is_none() {
+                until = None;
+                bytes.shrink_to(BUFFER_BYTES);
+            }
+            bytes.reserve_exact(needs.max(if is_busy { BUFFER_BYTES } else { 0 }).saturating_sub(bytes.len()));
+
+            if std::mem::take(&mut self.is_congested) {
+                sleep(CONGESTED).await;
+            } else if is_busy {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Returns the bytes of the whole operations, and how many the next one needs.
+    async fn take_all(&mut self, bytes: &[u8]) -> Result<(usize, usize), String> {
+        let mut taken = 0;
+        let ended = loop {
+            match nats::next(&bytes[taken..], self.client.shared.config.payload_bytes_max) {
+                Ok(Next::Whole(operation, length)) => {
+                    self.take(operation).await;
+                    self.held = None;
+                    taken += length;
+                }
+                Ok(Next::Needs(more)) => break Ok((taken, more)),
+                Err(error) => break Err(error.to_string()),
+            }
+        };
+        self.send_acks().await;
+        ended
+    }
+
+    async fn take(&mut self, operation: Operation<'_>) {
+        let outbox = &self.client.outbox;
+        let taken = match operation {
+            Operation::Ping => {
+                if std::mem::take(&mut self.has_subscribed) {
+                    self.client.spread().await;
+                }
+                self.has_answered = None;
+                return outbox.put_line("PONG\r\n");
+            }
+            Operation::Pong => return,
+            Operation::Connect(_) => Ok(()),
+            Operation::Publish(message) => self.publish(message).await,
+            Operation::Subscribe { subject, group, sid } => self.subscribe(subject, group, sid),
+            Operation::Unsubscribe { sid, after } => {
+                self.subscriptions.get(sid).inspect(|(subscriber, _)| subscriber.counts.end_after(after.unwrap_or(0)));
+                self.end_if_over(sid);
+                Ok(())
+            }
+        };
+        match taken {
+            Ok(()) if self.client.options.verbose => outbox.put_line("+OK\r\n"),
+            Ok(()) => {}
+            Err(why) => outbox.put_line(&error_line(&why)),
+        }
+    }
+
+    fn subscribe(&mut self, subject: &str, group: Option<&str>, sid: &str) -> Result<(), String> {
+        const TOO_MANY: &str = "Maximum Subscriptions Exceeded";
+        self.end_if_over(sid);
+        if self.subscriptions.contains_key(sid) {
+            return Ok(());
+        }
+        if self.subscriptions.len() >= SUBSCRIPTIONS_MAX || sid.len() > SID_BYTES_MAX {
+            return Err(TOO_MANY.to_owned());
+        }
+
+        let subscriber = Arc::new(Subscriber {
+            sid: sid.to_owned(),
+            subject: subject.to_owned(),
+            group: group.map(str::to_owned),
+            takes_headers: self.client.options.headers,
+            outbox: self.client.outbox.clone(),
+            events: self.events.clone(),
+            flows: self.client.flows.clone(),
+            counts: Default::default(),
+            sources: Default::default(),
+            caught_up: Notify::new(),
+        });
+        let subscription =
+            self.client.subscribe(subject, group, subscriber.clone()).map_err(|refused| match refused {
+                Refused::Invalid => "Invalid Subject".to_owned(),
+                Refused::TooMany => TOO_MANY.to_owned(),
+                Refused::System | Refused::Forbidden(_) => {
+                    let group = group.map(|group| format!(" using queue \"{group}\"")).unwrap_or_default();
+                    format!("Permissions Violation for Subscription to \"{subject}\"{group}")
+                }
+            })?;
+        self.subscriptions.insert(sid.to_owned(), (subscriber, subscription));
+        self.has_subscribed = true;
+        Ok(())
+    }
+
+    fn end_if_over(&mut self, sid: &str) {
+        if self.subscriptions.get(sid).is_some_and(|(subscriber, _)| subscriber.counts.is_over()) {
+            self.subscriptions.remove(sid);
+            self.client.is_here.send_modify(|_| {});
+        }
+    }
+
+    fn follow(&mut self, event: Event) {
+        match event {
+            Event::Ended(sid) => self.end_if_over(&sid),
+            Event::Offered(sid, source, place) => {
+                if let Some((subscriber, subscription)) = self.subscriptions.get(&sid) {
+                    let pushing = push::run(self.client, subscriber.clone(), subscription.id, source);
+                    self.begin(pushing.map(move |()| drop(place)));
+                }
+            }
+        }
+    }
+
+    async fn publish(&mut self, message: Message<'_>) -> Result<(), String> {
+        let Message { subject, reply, .. } = message;
+        let violation = || match reply {
+            "" => format!("Permissions Violation for Publish to \"{subject}\""),
+            reply => format!("Permissions Violation for Publish to \"{subject}\" with Reply of \"{reply}\""),
+        };
+        let client = self.client;
+        let inbox = || Some(reply).filter(|reply| !reply.is_empty()).map(|reply| client.inbox(reply)).transpose();
+        if ["$JS.API.", "$JS.ACK.", "$JS.FC."].iter().any(|own| subject.starts_with(own)) {
+            self.request(message, inbox().map_err(|_| violation())?).await;
+            return Ok(());
+        }
+
+        let published = match client.publish(message, client.options.echo) {
+            Ok(published) => published,
+            Err(Refused::Invalid) if client.options.pedantic => return Err("Invalid Publish Subject".to_owned()),
+            // Clients close for good at an error that they do not know, so such a message only reaches nobody.
+            Err(Refused::Invalid) => Default::default(),
+            Err(_) => return Err(violation()),
+        };
+        self.is_congested |= published.heard.is_congested;
+        if !published.heard.by_anybody
+            && let Ok(Some(inbox)) = inbox()
+        {
+            client.no_responders(&inbox, subject);
+        }
+
+        let stored = published.stream.map(|stream| publish::store(client, stream, message, inbox().ok().flatten()));
+        if stored.is_some() || published.copies.is_some() {
+            let job = futures::future::join_all(stored.into_iter().chain(published.copies));
+            self.begin_earlier(message.bytes(), job).await;
+        }
+        Ok(())
+    }
+
+    /// Takes a message for the node itself.
+    async fn request(&mut self, message: Message<'_>, inbox: Option<Inbox>) {
+        let client = self.client;
+        let Message { subject, payload, .. } = message;
+        client.show(message);
+        if let Some(names) = subject.strip_prefix("$JS.FC.") {
+            let subscription = names.splitn(3, '.').nth(2).and_then(|sid| self.subscriptions.get(sid));
+            return subscription.into_iter().for_each(|(subscriber, _)| subscriber.caught_up.notify_one());
+        }
+        let Some(asked) = subject.strip_prefix("$JS.API.") else {
+            if let Some(next) = self.acks.add(subject, payload, inbox) {
+                self.begin_pull(next).await;
+            }
+            return;
+        };
+        if let Some(names) = asked.strip_prefix("CONSUMER.MSG.NEXT.") {
+            let Some(((stream, name), inbox)) = names.split_once('.').zip(inbox) else { return };
+            return self.begin_pull(pull::Asked::new(stream, name, payload, inbox)).await;
+        }
+
+        let earlier = self.after_earlier().await;
+        let held = self.hold(message.bytes()).await;
+        let (asked, payload) = (asked.to_owned(), payload.to_vec());
+        self.begin(async move {
+            earlier.await;
+            api::serve(client, &asked, &payload, inbox).await;
+            drop(held);
+        });
+    }
+
+    async fn begin_pull(&mut self, asked: pull::Asked) {
+        let client = self.client;
+        let earlier = self.after_earlier().await;
+        if let Some(places) = pull::admit(client, &asked) {
+            self.begin(async move {
+                earlier.await;
+                Box::pin(pull::run(client, asked)).await;
+                drop(places);
+            });
+        }
+    }
+
+    async fn send_acks(&mut self) {
+        while let Some(batch) = self.acks.pop() {
+            self.begin_earlier(batch.bytes(), acks::send(self.client, batch)).await;
+        }
+    }
+
+    async fn hold(&mut self, bytes: usize) -> Held {
+        match self.held.take() {
+            Some(held) => held,
+            None => self.allowance.frame(bytes).await,
+        }
+    }
+
+    fn begin(&self, job: impl Future<Output = ()> + Send + 'a) {
+        let _the_connection_has_the_receiver = self.jobs.send(Box::pin(job));
+    }
+
+    /// Begins a job that later requests wait for.
+    async fn begin_earlier(&mut self, bytes: usize, job: impl Future + Send + 'a) {
+        let held = self.hold(bytes).await;
+        let awaited = self.earlier.subscribe();
+        self.begin(async move {
+            job.await;
+            drop((held, awaited));
+        });
+    }
+
+    /// The inner future ends once the jobs so far that requests wait for are done.
+    async fn after_earlier(&mut self) -> impl Future<Output = ()> + Send + use<> {
+        self.send_acks().await;
+        let before = std::mem::replace(&mut self.earlier, watch::Sender::new(()));
+        let awaited = self.earlier.subscribe();
+        async move {
+            drop(timeout(EARLIER, before.closed()).await);
+            drop(awaited);
+        }
+    }
+}
+
+async fn timeout_or_never<T>(until: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
+    match until {
+        Some(until) => timeout_at(until, work).await.ok(),
+        None => Some(work.await),
+    }
+}

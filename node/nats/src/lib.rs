@@ -1,0 +1,102 @@
+//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`Rooms`]. Owns
+//! connections, one task each. Keeps no message, consumer or pending delivery itself, never names another door, never
+//! reaches below its rooms.
+#![forbid(unsafe_code)]
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use node_core::DoorContext;
+use node_core::base::Base;
+use node_core::cluster::Cluster;
+use node_core::config;
+use node_core::listening::{Budget, Listening};
+use node_core::metrics::ListenerLabel;
+use node_core::seams::{Listener, Stop};
+use node_core::subjects::Subjects;
+use node_core::tasks::Task;
+use tokio::sync::{Semaphore, watch};
+
+mod acks;
+mod api;
+mod client;
+mod connection;
+mod consumer;
+mod failure;
+mod flow;
+mod info;
+mod input;
+mod json;
+mod login;
+mod outbox;
+mod publish;
+mod pull;
+mod push;
+mod receipt;
+mod stream;
+mod subscriber;
+
+/// The metric label of this listener.
+const LISTENER: ListenerLabel = ListenerLabel { listener: "nats" };
+/// The pulls that wait on one node.
+const PULLS_MAX: usize = 100_000;
+
+/// The rooms that NATS clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub subjects: Subjects,
+    pub cluster: Cluster,
+}
+
+/// This protocol's entry of [`node_core::Doors`].
+pub fn door(context: DoorContext) -> Task {
+    let DoorContext { rooms, extras, budget, listener, stop } = context;
+    let rooms = Rooms { subjects: rooms.subjects, cluster: rooms.cluster };
+    Box::pin(serve(rooms, extras.nats, budget, listener, stop))
+}
+
+/// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
+pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let shared = Arc::new(Shared {
+        situation: watch::Sender::new(info::Situation::of(&rooms.cluster)),
+        rooms,
+        config,
+        budget,
+        behind: Arc::default(),
+        pulls: Semaphore::new(PULLS_MAX),
+        answered: AtomicU64::new(0),
+        failed: AtomicU64::new(0),
+    });
+
+    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
+    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    tokio::select! {
+        biased;
+        () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
+        () = info::follow(&shared) => {}
+    }
+}
+
+/// What all connections of a node share.
+struct Shared {
+    rooms: Rooms,
+    config: config::Nats,
+    budget: Budget,
+    situation: watch::Sender<info::Situation>,
+    /// The number of clients that have left much unread.
+    behind: Arc<AtomicUsize>,
+    pulls: Semaphore,
+    /// The requests of JetStream that this node has answered, and those of them with an error.
+    answered: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl Deref for Shared {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.rooms.cluster
+    }
+}

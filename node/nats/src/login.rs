@@ -1,0 +1,163 @@
+//! A connection from the node's first line to the client's CONNECT. TLS begins between the two.
+//! Invariant: a client that has not logged in has one line read, and gets no memory beyond it.
+use std::time::Duration;
+
+use model::controller::topology::DEFAULT_VHOST;
+use model::level::Level;
+use node_core::access::{Caller, Known, Refusal};
+use node_core::seams::Stream;
+use node_core::subjects::Session;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use wire::nats::{self, LINE_BYTES_MAX, Next, Operation};
+
+use super::info::{Greeting, has_logins};
+use super::{LISTENER, Shared, json};
+
+/// How long a client has to log in, if it must. A wrong password alone takes half a second.
+const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+const VIOLATION: &str = "Authorization Violation";
+
+/// The fields of CONNECT that count.
+#[derive(Deserialize)]
+#[serde(default)]
+pub struct Options {
+    pub verbose: bool,
+    pub pedantic: bool,
+    /// The client gets its own messages.
+    pub echo: bool,
+    pub headers: bool,
+    pub no_responders: bool,
+    /// From 1 on the client takes further lines INFO.
+    pub protocol: u8,
+    user: String,
+    pass: String,
+    auth_token: String,
+    nkey: String,
+    jwt: String,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let [user, pass, auth_token, nkey, jwt] = Default::default();
+        Self {
+            verbose: true,
+            pedantic: false,
+            echo: true,
+            headers: false,
+            no_responders: false,
+            protocol: 0,
+            user,
+            pass,
+            auth_token,
+            nkey,
+            jwt,
+        }
+    }
+}
+
+pub struct LoggedIn {
+    pub stream: Stream,
+    pub session: Session,
+    pub options: Options,
+    pub greeting: Greeting,
+    /// The last line INFO that the client has got.
+    pub told: String,
+}
+
+/// The error says why the connection has ended; the client has been told if it can be.
+pub async fn log_in(mut stream: Stream, shared: &Shared, has_place: bool) -> Result<LoggedIn, String> {
+    let access = shared.rooms.cluster.access();
+    let greeting = Greeting { id: shared.rooms.subjects.new_id(), via: stream.local_addr(), from: stream.peer_addr() };
+    let switches = access.switches();
+    let told = greeting.line(shared, !switches.requires_login() && !switches.tls_required);
+
+    let opening = async {
+        stream.write_all(told.as_bytes()).await?;
+        let (mut stream, caller) = access.open(stream, LISTENER).await?;
+        let options = first_line(&mut stream).await?;
+        std::io::Result::Ok((stream, caller, options))
+    };
+    let within = if switches.requires_login() || !has_place { LOGIN_WITHIN } else { Duration::MAX };
+    let opened = timeout(within, opening).await.map_err(|_| "Authentication Timeout")?;
+    let (mut stream, caller, options) = opened.map_err(|error| error.to_string())?;
+
+    let admitted = match options {
+        Ok(_) if !has_place => Err("Maximum Connections Exceeded".to_owned()),
+        Ok(options) => admit(shared, caller, &options).await.map(|session| (session, options)),
+        Err(why) => Err(why),
+    };
+    match admitted {
+        Ok((session, options)) => Ok(LoggedIn { stream, session, options, greeting, told }),
+        Err(why) => {
+            let telling = async {
+                stream.write_all(error_line(&why).as_bytes()).await?;
+                stream.shutdown().await?;
+                // Closing with unread input resets the connection, and loses the line.
+                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+            };
+            drop(timeout(Duration::from_secs(1), telling).await);
+            Err(why)
+        }
+    }
+}
+
+pub fn error_line(why: &str) -> String {
+    format!("-ERR '{}'\r\n", why.replace(['\r', '\n'], " "))
+}
+
+/// The options of the first line, which stays in the stream. A client that begins without CONNECT has the default ones.
+async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, String>> {
+    let mut bytes = Vec::new();
+    while !bytes.contains(&b'\n') && bytes.len() < LINE_BYTES_MAX {
+        if (&mut *stream).take(LINE_BYTES_MAX as u64).read_buf(&mut bytes).await? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    stream.put_back(&bytes);
+
+    Ok(match nats::next(&bytes, usize::MAX / 2) {
+        // The parser's own words would quote a value, which may be a password.
+        Ok(Next::Whole(Operation::Connect(options), _)) => {
+            json::parse(options.as_bytes()).map_err(|_| "Invalid JSON in CONNECT".to_owned())
+        }
+        Ok(_) => Ok(Options::default()),
+        Err(error) => Err(error.to_string()),
+    })
+}
+
+async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Session, String> {
+    let access = shared.rooms.cluster.access();
+    if let Err(refusal) = access.admits_transport(&caller) {
+        access.refuse(&caller, refusal);
+        return Err("Secure Connection - TLS Required".to_owned());
+    }
+    if [&options.auth_token, &options.nkey, &options.jwt].iter().any(|given| !given.is_empty()) {
+        access.refuse_login(&caller).await;
+        return Err(VIOLATION.to_owned());
+    }
+
+    let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
+    let (vhost, user) = named.unwrap_or((DEFAULT_VHOST, &options.user));
+    // A cluster without logins ignores a name and a password, as nats-server does.
+    let principal = match if has_logins(shared) { user } else { "" } {
+        "" => Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone())),
+        user => access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), Known::Users).await,
+    };
+    let caller = match principal {
+        Ok(principal) => caller.as_principal(principal),
+        // Clients give up for good after a violation, and connect again after this.
+        Err(Refusal::Unsure) => return Err("Stale Connection".to_owned()),
+        Err(_) => return Err(VIOLATION.to_owned()),
+    };
+    if let Err(refusal) = access.admits(&caller) {
+        access.refuse(&caller, refusal);
+        return Err(VIOLATION.to_owned());
+    }
+
+    shared.rooms.cluster.require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
+    let subjects = &shared.rooms.subjects;
+    let session = subjects.session(caller, vhost).map_err(|_| VIOLATION)?;
+    if subjects.has_vhost(vhost) { Ok(session) } else { Err(format!("There is no virtual host {vhost}")) }
+}

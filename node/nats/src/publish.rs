@@ -1,0 +1,87 @@
+//! A publish that a stream listens to: reads what its headers ask for, and answers with the PubAck.
+//! Invariant: a PubAck with a sequence means that a majority has the message on disk.
+use futures::future::BoxFuture;
+use model::stream::Replaces;
+use node_core::subjects::{Inbox, Listening, Storing};
+use serde_json::json;
+use wire::nats::{self, Message};
+
+use super::client::Client;
+use super::failure::{Failure, Result};
+use super::stream::Stream;
+
+/// A message with one of these headers would be kept too long, or too soon, or alone.
+const NOT_SUPPORTED: [&str; 4] = ["Nats-TTL", "Nats-Batch-Id", "Nats-Incr", "Nats-Schedule"];
+
+/// Queues the message before it returns. The job waits for its commit, and answers.
+pub fn store<'a>(
+    client: &'a Client,
+    listening: Listening,
+    message: Message<'_>,
+    inbox: Option<Inbox>,
+) -> BoxFuture<'a, ()> {
+    let stream = client.stream_of(&listening);
+    let storing = storing(&stream, message).and_then(|storing| Ok(client.store(listening, message, storing)?));
+    let inbox = inbox.filter(|_| !stream.config.no_ack);
+    if inbox.is_none() && storing.as_ref().is_err_and(|failure| failure.code == 403) {
+        client.violate(message.subject);
+    }
+
+    Box::pin(async move {
+        let stored = match storing {
+            Ok(storing) => storing.await.map_err(Failure::from),
+            Err(failure) => Err(failure),
+        };
+        let Some(inbox) = inbox else { return };
+
+        let name = &stream.config.name;
+        let answer = match stored {
+            Ok(stored) if stored.is_duplicate => json!({"stream": name, "seq": stored.offset + 1, "duplicate": true}),
+            Ok(stored) => json!({"stream": name, "seq": stored.offset + 1}),
+            Err(failure) => json!({"error": failure, "stream": name, "seq": 0}),
+        };
+        client.answer_json(&inbox, &answer);
+    })
+}
+
+fn storing(stream: &Stream, message: Message<'_>) -> Result<Storing> {
+    let config = &stream.config;
+    if super::json::limit(config.max_msg_size)
+        .is_some_and(|max| (message.headers.len() + message.payload.len()) as u64 > max)
+    {
+        return Err(Failure::new(400, 10054, "message size exceeds maximum allowed"));
+    }
+
+    let mut storing = Storing::default();
+    for (name, value) in
+        nats::fields(message.headers).filter(|(name, value)| name.starts_with(b"Nats-") && !value.is_empty())
+    {
+        let name = str::from_utf8(name).unwrap_or_default();
+        let text = str::from_utf8(value).unwrap_or_default();
+        let sequence = || {
+            let number = text.parse().ok().filter(|number| *number >= 0);
+            number.map(Some).ok_or_else(|| Failure::bad_request(format!("the header {name} is no sequence")))
+        };
+        match name {
+            "Nats-Msg-Id" => storing.id = Some(value.to_vec()),
+            "Nats-Expected-Stream" if text != config.name => {
+                return Err(Failure::new(400, 10060, "expected stream does not match"));
+            }
+            "Nats-Expected-Last-Sequence" => storing.last_sequence = sequence()?,
+            "Nats-Expected-Last-Msg-Id" => storing.last_id = Some(value.to_vec()),
+            "Nats-Expected-Last-Subject-Sequence" => storing.last_of_subject = sequence()?,
+            "Nats-Expected-Last-Subject-Sequence-Subject" => storing.of_subject = Some(text.to_owned()),
+            "Nats-Rollup" if !config.allow_rollup_hdrs || config.deny_purge => {
+                return Err(Failure::new(500, 10111, "rollup not permitted"));
+            }
+            "Nats-Rollup" if text == "sub" => storing.replaces = Replaces::Key,
+            "Nats-Rollup" if text == "all" => storing.replaces = Replaces::All,
+            "Nats-Rollup" => return Err(Failure::new(500, 10111, "rollup value invalid")),
+            _ if NOT_SUPPORTED.contains(&name) => {
+                return Err(Failure::bad_request(format!("the header {name} is not supported")));
+            }
+            _ => {}
+        }
+    }
+    Ok(storing)
+}

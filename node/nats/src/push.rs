@@ -1,0 +1,116 @@
+//! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
+//! own node takes them, with the subscriber's rights. Several subscribers share the takes.
+use std::sync::Arc;
+use std::time::Duration;
+
+use node_core::access::Describe;
+use node_core::cursors::{NotPulled, StreamError};
+use node_core::subjects::Source;
+use tokio::time::{sleep, timeout};
+use wire::nats::Headers;
+
+use super::client::Client;
+use super::consumer::Consumer;
+use super::failure::{Failure, Result};
+use super::flow::{Flow, Sent};
+use super::subscriber::Subscriber;
+
+/// The most messages of one take. A member of a group takes few, and at first one, so that the others get their share.
+const TAKEN_MAX: usize = 4_096;
+const TAKEN_BY_MEMBER_MAX: usize = 64;
+/// With flow control the client is asked after so many bytes, and must have answered after as many more.
+const WINDOW_BYTES: usize = 1 << 20;
+const AGAIN: Duration = Duration::from_secs(1);
+
+pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: Source) {
+    let is_wanted = || !subscriber.counts.is_over() && *client.is_here.borrow();
+    while is_wanted() {
+        match Box::pin(follow(client, &subscriber, id, &source)).await {
+            Ok(Ended::Reconfigured) => {}
+            Ok(Ended::NotForThis) => break,
+            Err(failure) if failure.is_gone() => break,
+            // A right may be given later, and a full cursor drained.
+            Err(_) => sleep(AGAIN).await,
+        }
+    }
+    subscriber.sources.lock().remove(&source);
+}
+
+enum Ended {
+    Reconfigured,
+    /// The consumer pushes elsewhere, or the subscription is over.
+    NotForThis,
+}
+
+async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &Source) -> Result<Ended> {
+    let cursor = client.cursor_for(Describe, &source.stream, &source.cursor).await?;
+    let view = client.describe_cursor(&cursor).await?;
+    let consumer = Consumer::of(&view)?;
+    let push = &consumer.config.push;
+    let is_for_this = push.deliver_subject == subscriber.subject
+        && push.deliver_group == subscriber.group.clone().unwrap_or_default();
+    if view.born != source.born || !is_for_this {
+        return Ok(Ended::NotForThis);
+    }
+
+    let delivered = view.leases.delivered;
+    let flow = Flow {
+        client,
+        cursor: cursor.into_inner(),
+        inbox: client.inbox(&subscriber.subject).map_err(Failure::bad_request)?,
+        subscriber: Some((subscriber.clone(), id)),
+        sent: Sent::now(Some((delivered.sequence, delivered.next))),
+    };
+    let pushed = tokio::select! {
+        biased;
+        pushed = deliver(&flow, &consumer, subscriber) => pushed,
+        () = flow.beat(push.idle_heartbeat) => Ok(()),
+    };
+    match pushed {
+        Ok(()) => Ok(Ended::NotForThis),
+        Err(StreamError::NotPulled(NotPulled::Reconfigured)) => Ok(Ended::Reconfigured),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn deliver(
+    flow: &Flow<'_>,
+    consumer: &Consumer,
+    subscriber: &Subscriber,
+) -> std::result::Result<(), StreamError> {
+    let (mut count, count_max) =
+        if subscriber.group.is_some() { (1, TAKEN_BY_MEMBER_MAX) } else { (TAKEN_MAX, TAKEN_MAX) };
+    let request = format!("$JS.FC.{}.{}.{}", flow.cursor.stream.name(), flow.cursor.name, subscriber.sid);
+    let mut unasked_bytes = 0;
+    let mut has_asked = false;
+    while flow.is_wanted() {
+        let round = match flow.round(consumer, count, None).await {
+            Err(StreamError::Unavailable(_)) => continue,
+            round => round?,
+        };
+
+        count = (count + round.messages).min(count_max);
+        unasked_bytes += round.bytes;
+        if consumer.config.push.flow_control && unasked_bytes >= WINDOW_BYTES {
+            if std::mem::replace(&mut has_asked, true) {
+                await_answer(flow, subscriber, &request).await?;
+            }
+            flow.send_status(Headers::status("100 FlowControl Request"), &request);
+            unasked_bytes = 0;
+        }
+        if let Some(seen) = round.drained {
+            flow.news(seen).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the client has answered the last request of flow control, and keeps the consumer from expiring.
+async fn await_answer(flow: &Flow<'_>, subscriber: &Subscriber, request: &str) -> std::result::Result<(), StreamError> {
+    flow.sent.lock().stalled_by = Some(request.to_owned());
+    while timeout(AGAIN, subscriber.caught_up.notified()).await.is_err() && flow.is_wanted() {
+        flow.client.settle_leases(&flow.permit()?, &[]).await?;
+    }
+    flow.sent.lock().stalled_by = None;
+    Ok(())
+}

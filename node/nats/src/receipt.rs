@@ -1,0 +1,64 @@
+//! The reply subject of a delivery. It names all that an acknowledgement needs, so any node takes one.
+use model::stream::{Receipt, Verdict};
+use node_core::cursors::{Delivery, Entry, NamedCursor};
+use serde::Deserialize;
+
+use super::json;
+
+#[derive(Deserialize)]
+struct Delay {
+    delay: i64,
+}
+
+/// Clients also read from it what they know of the delivery.
+pub fn subject(cursor: &NamedCursor, entry: &Entry, delivery: Delivery, unread: u64) -> String {
+    let NamedCursor { stream, name } = cursor;
+    let Delivery { count, sequence } = delivery;
+    let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS);
+    format!("$JS.ACK.{}.{name}.{count}.{}.{sequence}.{nanos}.{unread}", stream.name(), entry.position.offset + 1)
+}
+
+/// The names of the stream and the consumer, and the receipt.
+pub fn read<'a>(subject: &'a str, body: &[u8]) -> Option<(&'a str, Receipt)> {
+    let mut words = subject.strip_prefix("$JS.ACK.")?.rsplitn(6, '.').skip(3);
+    let offset = words.next()?.parse::<i64>().ok()?.checked_sub(1).filter(|offset| *offset >= 0)?;
+    let deliveries = words.next()?.parse().ok()?;
+
+    let verdict = match body.split_at_checked(4).unwrap_or((body, b"")) {
+        (b"" | b"+OK" | b"+ACK" | b"+NXT", _) => Verdict::Accept,
+        (b"+WPI", _) => Verdict::Renew,
+        (b"+TER", _) => Verdict::Reject,
+        (b"-NAK", rest) => {
+            let delay = json::parse::<Delay>(rest).ok().and_then(|given| json::ms(given.delay));
+            Verdict::Release { delay_ms: delay.unwrap_or(0) }
+        }
+        _ => return None,
+    };
+    Some((words.next()?, Receipt { offset, deliveries, verdict }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_is_read_from_the_subject_and_its_verdict_from_the_body() {
+        let verdict = |body: &str| {
+            read("$JS.ACK.S.c.2.7.9.1000.0", body.as_bytes()).map(|(names, receipt)| {
+                assert_eq!((names, receipt.offset, receipt.deliveries), ("S.c", 6, 2));
+                receipt.verdict
+            })
+        };
+        assert_eq!(["", "+ACK", "+NXT 5"].map(verdict), [Some(Verdict::Accept); 3]);
+        assert_eq!(
+            ["+TERM too old", "+WPI", "hello"].map(verdict),
+            [Some(Verdict::Reject), Some(Verdict::Renew), None]
+        );
+        assert_eq!(verdict(r#"-NAK {"delay": 1500000}"#), Some(Verdict::Release { delay_ms: 2 }));
+        assert_eq!(verdict("-NAK"), Some(Verdict::Release { delay_ms: 0 }));
+
+        for malformed in ["$JS.ACK.S.c.1.0.1.1.0", "$JS.ACK.S.c.1.x.1.1.0", "$JS.ACK.1.1.1.1.0"] {
+            assert_eq!(read(malformed, b""), None, "{malformed}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! One subscription of a client, as the table of subjects reaches it.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use node_core::subjects::{Receiver, Source};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use wire::nats::Message;
+
+use super::outbox::Outbox;
+
+/// What a connection must do for one of its subscriptions, by the client's name for it.
+pub enum Event {
+    /// The subscription has had its last message.
+    Ended(String),
+    /// With the place of the push.
+    Offered(String, Source, OwnedSemaphorePermit),
+}
+
+pub struct Subscriber {
+    pub sid: String,
+    pub subject: String,
+    pub group: Option<String>,
+    pub takes_headers: bool,
+    pub outbox: Arc<Outbox>,
+    pub events: mpsc::UnboundedSender<Event>,
+    pub flows: Arc<Semaphore>,
+    pub counts: Counts,
+    /// The cursors whose messages are being taken for this subscription.
+    pub sources: Mutex<BTreeSet<Source>>,
+    /// Notified when the client has answered a request of flow control.
+    pub caught_up: Notify,
+}
+
+pub struct Counts {
+    delivered: AtomicUsize,
+    max: AtomicUsize,
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self { delivered: AtomicUsize::new(0), max: AtomicUsize::new(usize::MAX) }
+    }
+}
+
+impl Counts {
+    /// Ends the subscription once it has had so many messages in all.
+    pub fn end_after(&self, max: usize) {
+        self.max.store(max, Ordering::SeqCst);
+    }
+
+    pub fn is_over(&self) -> bool {
+        self.delivered.load(Ordering::SeqCst) >= self.max.load(Ordering::SeqCst)
+    }
+}
+
+impl Receiver for Subscriber {
+    fn deliver(&self, message: &Message<'_>) -> bool {
+        let number = self.counts.delivered.fetch_add(1, Ordering::SeqCst) + 1;
+        let max = self.counts.max.load(Ordering::SeqCst);
+        if number == max {
+            let _closed = self.events.send(Event::Ended(self.sid.clone()));
+        }
+        let message = if self.takes_headers { *message } else { Message { headers: &[], ..*message } };
+        number <= max && self.outbox.put(|bytes| message.put(bytes, &self.sid))
+    }
+
+    fn offer(&self, source: &Source) {
+        if let Ok(place) = self.flows.clone().try_acquire_owned()
+            && self.sources.lock().insert(source.clone())
+        {
+            let _closed = self.events.send(Event::Offered(self.sid.clone(), source.clone(), place));
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! A connected client as its commands see it: who it is, which streams and groups it may use, and where replies go.
+//! Invariant: every command asks for its permits anew.
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use model::controller::security::Operation;
+use node_core::access::{Access, Action, Caller, Describe, Permit, Principal, Read, Refusal, Visit};
+use node_core::cursors::{Cursors, NamedCursor, Stream};
+use node_core::queues::Queues;
+use parking_lot::Mutex;
+use tokio::sync::{SetOnce, watch};
+use tokio::time::{Instant, sleep_until};
+use wire::resp::{Protocol, Reply};
+
+use super::Shared;
+use super::failure::{Failure, Result};
+use super::outbox::{Outbox, STEP_WITHIN};
+
+pub struct Client {
+    shared: Arc<Shared>,
+    pub id: u64,
+    /// The address that the client connected to.
+    pub via: SocketAddr,
+    pub outbox: Outbox,
+    pub name: Mutex<Option<Bytes>>,
+    /// Set when no further command will come.
+    pub has_left: SetOnce<()>,
+    /// Since when large requests of the client hold budget. They keep the time alive.
+    holds_since: watch::Sender<Weak<Instant>>,
+    /// Anonymous, or the user of the client's certificate.
+    at_first: Arc<Caller>,
+    login: Mutex<Login>,
+}
+
+struct Login {
+    caller: Arc<Caller>,
+    /// Set once the caller has been served.
+    visit: Option<Visit>,
+}
+
+impl Deref for Client {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+impl Client {
+    pub fn new(shared: Arc<Shared>, caller: Caller, via: SocketAddr) -> Self {
+        let at_first = Arc::new(caller);
+        Self {
+            id: shared.last_client.fetch_add(1, Ordering::Relaxed) + 1,
+            outbox: Outbox::new(shared.large_replies.clone()),
+            shared,
+            via,
+            name: Mutex::default(),
+            has_left: SetOnce::new(),
+            holds_since: watch::Sender::default(),
+            login: Mutex::new(Login { caller: at_first.clone(), visit: None }),
+            at_first,
+        }
+    }
+
+    pub fn access(&self) -> &Access {
+        &self.rooms.access
+    }
+
+    pub fn queues(&self) -> &Queues {
+        &self.rooms.queues
+    }
+
+    pub fn cursors(&self) -> &Cursors {
+        &self.rooms.queues
+    }
+
+    pub fn caller(&self) -> Arc<Caller> {
+        self.login.lock().caller.clone()
+    }
+
+    pub fn log_in(&self, principal: Principal) {
+        let caller = Arc::new(self.at_first.as_principal(principal));
+        *self.login.lock() = Login { visit: Some(self.access().visit(&caller)), caller };
+    }
+
+    /// Makes the connection as it was when it began.
+    pub fn reset(&self) {
+        *self.login.lock() = Login { caller: self.at_first.clone(), visit: None };
+        *self.name.lock() = None;
+        self.outbox.set_protocol(Protocol::Resp2);
+    }
+
+    /// Whether the client has yet to log in.
+    pub fn is_stranger(&self) -> bool {
+        self.access().admits(&self.caller()).is_err()
+    }
+
+    /// Checks that the client may be served.
+    pub fn admit(&self) -> Result<()> {
+        let Login { caller, visit } = &mut *self.login.lock();
+        if let Err(refusal) = self.access().admits(caller) {
+            self.access().refuse(caller, refusal);
+            return Err(Failure::Refused("NOAUTH Authentication required.".to_owned()));
+        }
+        visit.get_or_insert_with(|| self.access().visit(caller));
+        Ok(())
+    }
+
+    /// A client that has not been served may still log in.
+    pub fn may_stay(&self) -> std::result::Result<(), Refusal> {
+        let login = self.login.lock();
+        match login.visit {
+            Some(_) => self.access().admits(&login.caller),
+            None => self.access().admits_transport(&login.caller),
+        }
+    }
+
+    /// Sends a reply, or a part of one, and waits while the client is behind.
+    pub async fn put(&self, reply: Reply) {
+        if let Reply::Error(text) = &reply {
+            self.stats.note_error(text);
+        }
+        self.outbox.put(&reply);
+        drop(reply);
+        self.outbox.room((!self.is_stranger()).then_some(&self.budget)).await;
+    }
+
+    /// A large request keeps the result for as long as it holds budget.
+    pub fn note_large_request(&self) -> Arc<Instant> {
+        let earlier = self.holds_since.borrow().upgrade();
+        let since = earlier.unwrap_or_else(|| Arc::new(Instant::now()));
+        self.holds_since.send_replace(Arc::downgrade(&since));
+        since
+    }
+
+    /// Ends once large requests have held budget for `STEP_WITHIN`. A blocked read before them must then give way.
+    pub async fn holds_too_long(&self) {
+        let mut watched = self.holds_since.subscribe();
+        loop {
+            let since = watched.borrow_and_update().upgrade().map(|since| *since);
+            if let Some(since) = since {
+                return sleep_until(since + STEP_WITHIN).await;
+            }
+            let _the_client_has_the_sender = watched.changed().await;
+        }
+    }
+
+    /// Whether the key is missing from this node's image.
+    pub fn lacks(&self, key: &[u8]) -> bool {
+        str::from_utf8(key).is_ok_and(|key| matches!(self.queues().stream(key), Ok(None)))
+    }
+
+    /// Notes a deletion or a changed setting in the audit log.
+    pub fn audit(&self, action: impl std::fmt::Display) {
+        self.access().note_change(&self.caller(), action);
+    }
+
+    /// A key that another node has created may be missing from an old image, so only a current one can call it absent.
+    pub async fn confirm_absent(&self, keys: &[Bytes]) -> Result<()> {
+        if keys.iter().any(|key| self.lacks(key)) && !Box::pin(self.check_image()).await {
+            return Err(Failure::Unavailable(
+                "this node cannot tell whether the key exists: it reaches no controller".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn find<A: Action>(&self, action: A, key: &str) -> Result<Option<Permit<A, Stream>>> {
+        Ok(self.queues().stream_for(&self.caller(), action, key)?)
+    }
+
+    pub fn stream<A: Action>(&self, action: A, key: &str) -> Result<Permit<A, Stream>> {
+        self.find(action, key)?.ok_or(Failure::NoKey)
+    }
+
+    /// A further right to a stream that is found.
+    pub fn also<A: Action>(&self, action: A, stream: &Stream) -> Result<Permit<A, Stream>> {
+        Ok(self.access().authorize(&self.caller(), action, stream.clone())?)
+    }
+
+    /// The group need not exist.
+    pub fn group<A: Action>(&self, action: A, key: &str, name: &str) -> Result<Permit<A, NamedCursor>> {
+        let stream = match A::OPERATION {
+            Operation::Describe => self.stream(Describe, key)?.into_inner(),
+            _ => self.stream(Read, key)?.into_inner(),
+        };
+        Ok(self.access().authorize(&self.caller(), action, stream.cursor(name))?)
+    }
+}

@@ -1,0 +1,276 @@
+//! The commands that change the entries of a stream: XADD, XTRIM, XDEL and XSETID.
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::config::REDIS_VALUE;
+use model::stream::{Id, IdRefusal, Refusal, WantedId};
+use node_core::access::{Delete, Describe, Permit, Write};
+use node_core::cursors::{Keep, Last, NewEntry, Stream, StreamError, Trim};
+use wire::resp::{Reply, Unknown};
+
+use crate::client::Client;
+use crate::entry::{id_reply, to_parts};
+use crate::failure::{Failure, Result};
+use crate::words::{self, Words};
+
+/// How often an XADD looks for its key, which other clients may delete again and again.
+const LOOKUPS_MAX: usize = 16;
+/// How long the deletion of a stream may take to reach this node's image.
+const NEWS: Duration = Duration::from_secs(1);
+/// The most blocks that a trim with `~` and without LIMIT takes.
+const BLOCKS_MAX: u64 = 100;
+
+/// The options of XADD and XTRIM that trim.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Trimming {
+    keep: Option<Keep>,
+    is_approximate: bool,
+    limit: Option<u64>,
+}
+
+impl Trimming {
+    /// Takes the next option if it is one of these.
+    fn take(&mut self, words: &mut Words<'_>) -> Result<bool> {
+        if words.has("LIMIT") {
+            self.limit = Some(words.unsigned("The LIMIT argument must be >= 0.")?);
+            return Ok(true);
+        }
+        if words.has("DELREF") || words.has("ACKED") {
+            return Err(Failure::err("DELREF and ACKED are not supported: a trim leaves pending entries pending"));
+        }
+        let is_length = words.has("MAXLEN");
+        if !is_length && !words.has("MINID") {
+            return Ok(words.has("KEEPREF"));
+        }
+
+        if self.keep.is_some() {
+            return Err(Failure::err("syntax error, MAXLEN and MINID options at the same time are not compatible"));
+        }
+        self.is_approximate = !words.has("=") && words.has("~");
+        self.keep = Some(match is_length {
+            true => Keep::Newest(words.unsigned("The MAXLEN argument must be >= 0.")?),
+            false => Keep::From(words.id()?),
+        });
+        Ok(true)
+    }
+
+    fn check(self) -> Result<()> {
+        if self.limit.is_some() && !self.is_approximate {
+            return Err(Failure::err("syntax error, LIMIT cannot be used without the special ~ option"));
+        }
+        Ok(())
+    }
+
+    fn trim(self, block_entries: u64) -> Option<Trim> {
+        let exact = Trim { keep: self.keep?, as_of: None, block: 1, limit: None };
+        let limit = Some(self.limit.unwrap_or(block_entries.saturating_mul(BLOCKS_MAX))).filter(|limit| *limit > 0);
+        Some(if self.is_approximate { Trim { block: block_entries, limit, ..exact } } else { exact })
+    }
+}
+
+/// An XADD.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Add<'a> {
+    pub key: &'a str,
+    may_create: bool,
+    trimming: Trimming,
+    /// What a repetition of this XADD has in common with it.
+    once: Option<Vec<&'a [u8]>>,
+    id: WantedId,
+    fields: &'a [Bytes],
+}
+
+impl<'a> Add<'a> {
+    pub fn parse(mut words: Words<'a>) -> Result<Self> {
+        let key = words.name()?;
+        let mut may_create = true;
+        let mut trimming = Trimming::default();
+        let mut once: Option<Vec<&[u8]>> = None;
+        let mut is_once_by_fields = false;
+        loop {
+            if words.has("NOMKSTREAM") {
+                may_create = false;
+            } else if once.is_none() && words.has("IDMP") {
+                once = Some(vec![&b"id"[..], &words.word()?[..], &words.word()?[..]]);
+            } else if once.is_none() && words.has("IDMPAUTO") {
+                once = Some(vec![&b"fields"[..], &words.word()?[..]]);
+                is_once_by_fields = true;
+            } else if !trimming.take(&mut words)? {
+                break;
+            }
+        }
+        trimming.check()?;
+
+        let id = wanted_id(words.word()?)?;
+        let fields = words.0;
+        if fields.is_empty() || !fields.len().is_multiple_of(2) {
+            return Err(Failure::err(Unknown::Arity("xadd")));
+        }
+        if let Some(once) = &mut once {
+            if id != WantedId::Next {
+                return Err(Failure::err("syntax error, IDMP and IDMPAUTO can be used only with the ID *"));
+            }
+            if is_once_by_fields {
+                // A client's map may give the same fields in another order.
+                let mut pairs: Vec<&[Bytes]> = fields.chunks(2).collect();
+                pairs.sort_unstable();
+                once.extend(pairs.into_iter().flatten().map(|word| &word[..]));
+            }
+        }
+        Ok(Self { key, may_create, trimming, once, id, fields })
+    }
+
+    /// Queues the entry before it returns; an error means that it has not.
+    pub fn begin<'c>(
+        &self,
+        client: &'c Client,
+        stream: &Permit<Write, Stream>,
+    ) -> Result<BoxFuture<'c, Result<Reply>>> {
+        let trim = match self.trimming.trim(client.block_entries()) {
+            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::err(Refusal::NotOwnTopic)),
+            Some(trim) => Some((client.also(Delete, stream)?, trim)),
+            None => None,
+        };
+
+        let image = client.image();
+        let value_field = image.topic_by_id(stream.queue().topic).and_then(|topic| topic.configs.get(REDIS_VALUE));
+        let parts = to_parts(self.fields, value_field.map_or("", String::as_str));
+        let entry = NewEntry {
+            key: None,
+            value: parts.value,
+            headers: &parts.headers,
+            id: self.id,
+            once: self.once.as_deref(),
+        };
+        let appended = client.cursors().append(stream, &entry)?;
+
+        Ok(Box::pin(async move {
+            let position = appended.await?;
+            if let Some((stream, trim)) = trim {
+                // The entry is stored, so the client must get its id. The next trim makes up for one that fails.
+                let trimmed = client.cursors().trim(&stream, Trim { as_of: Some(position.offset + 1), ..trim });
+                drop(Box::pin(trimmed).await);
+            }
+            Ok(id_reply(position.id))
+        }))
+    }
+}
+
+fn wanted_id(word: &[u8]) -> Result<WantedId> {
+    let wanted = match word.strip_suffix(b"-*") {
+        _ if word == b"*" => Some(WantedId::Next),
+        Some(ms) => words::id(ms, 0).filter(|_| !ms.contains(&b'-')).map(|id| WantedId::InMs(id.ms)),
+        None => words::id(word, 0).map(WantedId::Exactly),
+    };
+    if wanted == Some(WantedId::Exactly(Id::ZERO)) {
+        return Err(Failure::err("The ID specified in XADD must be greater than 0-0"));
+    }
+    wanted.ok_or_else(words::invalid_id)
+}
+
+pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
+    let add = Add::parse(words)?;
+    for _ in 0..LOOKUPS_MAX {
+        let found = client.find(Write, add.key)?;
+        if add.trimming.keep.is_some() {
+            client.find(Delete, add.key)?;
+        }
+        match found {
+            None if !add.may_create => return Ok(Reply::Null),
+            None => client.queues().create_stream(&client.caller(), add.key).await?,
+            Some(stream) => match add.begin(client, &stream)?.await {
+                Err(Failure::NoKey) => drop(client.cursors().is_deleted_within(stream.queue(), NEWS).await),
+                added => return added,
+            },
+        }
+    }
+    Err(Failure::Refused("TRYAGAIN the key is deleted each time that it is created".to_owned()))
+}
+
+pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let key = words.name()?;
+    let mut trimming = Trimming::default();
+    while trimming.take(&mut words)? {}
+    words.end()?;
+    trimming.check()?;
+
+    let trim = trimming.trim(client.block_entries()).ok_or_else(Failure::syntax)?;
+    Ok(client.cursors().trim(&client.stream(Delete, key)?, trim).await?.into())
+}
+
+pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let stream = client.stream(Delete, words.name()?)?;
+    Ok(client.cursors().remove(&stream, &words.ids()?).await?.into())
+}
+
+pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let key = words.name()?;
+    let mut last = Last { id: words.id()?, added: None, removed: None };
+    while !words.is_empty() {
+        if words.has("ENTRIESADDED") {
+            last.added = Some(words.unsigned("entries_added must be positive")?);
+        } else if words.has("MAXDELETEDID") {
+            last.removed = Some(words.id()?).filter(|id| *id != Id::ZERO);
+        } else {
+            return Err(Failure::syntax());
+        }
+    }
+
+    let stream = client.stream(Write, key)?;
+    let view = client.cursors().describe(&client.also(Describe, &stream)?).await?;
+    let smaller = |than| Err(Failure::err(format!("The ID specified in XSETID is smaller than {than}")));
+    if last.id < view.last_removed.max(last.removed.unwrap_or_default()) {
+        return smaller("max_deleted_entry_id");
+    }
+    if last.added.is_some_and(|added| added < view.length) {
+        return Err(Failure::err("The entries_added specified in XSETID is smaller than the target stream length"));
+    }
+    match client.cursors().set_last(&stream, last).await {
+        Err(StreamError::Refused(Refusal::Id(IdRefusal::NotGreater))) => smaller("the target stream top item"),
+        set => Ok(set.map(|()| Reply::OK)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::split;
+
+    #[test]
+    fn the_options_of_xadd_come_in_any_order_and_end_at_the_id() {
+        let words = split("k limit 7 NOMKSTREAM maxlen ~ 5 5-* MAXLEN 1");
+        let add = Add::parse(Words(&words)).unwrap();
+        assert_eq!((add.may_create, add.id, add.fields), (false, WantedId::InMs(5), &words[8..]));
+        let trim = Trim { keep: Keep::Newest(5), as_of: None, block: 100, limit: Some(7) };
+        assert_eq!(add.trimming.trim(100), Some(trim));
+    }
+
+    #[test]
+    fn a_repetition_is_known_by_its_producer_and_its_id_or_its_fields() {
+        let once = |line| Add::parse(Words(&split(line))).unwrap().once.unwrap().join(&b' ');
+        assert_eq!(once("k IDMP p 1 * a 1"), once("k IDMP p 1 * b 2"));
+        assert_ne!(once("k IDMP p 1 * a 1"), once("k IDMP q 1 * a 1"));
+        assert_eq!(once("k IDMPAUTO p * a 1 b 2"), once("k IDMPAUTO p * b 2 a 1"));
+        assert_ne!(once("k IDMPAUTO p * a 1 b 2"), once("k IDMPAUTO p * a 2 b 1"));
+    }
+
+    #[test]
+    fn a_malformed_xadd_is_refused_in_words() {
+        for (line, words) in [
+            ("k * a 1 b", "wrong number of arguments"),
+            ("k MAXLEN 1 *", "wrong number of arguments"),
+            ("k 0-0 a 1", "greater than 0-0"),
+            ("k 1-2-* a 1", "Invalid stream ID"),
+            ("k MAXLEN -1 * a 1", "must be >= 0"),
+            ("k MAXLEN 1 MINID 1 * a 1", "not compatible"),
+            ("k MAXLEN 1 LIMIT 1 * a 1", "special ~"),
+            ("k IDMP p 1 1-1 a 1", "only with the ID *"),
+            ("k ACKED MAXLEN 1 * a 1", "not supported"),
+        ] {
+            let all = split(line);
+            let refused = Add::parse(Words(&all));
+            assert!(matches!(&refused, Err(Failure::Refused(text)) if text.contains(words)), "{line}: {refused:?}");
+        }
+    }
+}

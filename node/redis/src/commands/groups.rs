@@ -1,0 +1,91 @@
+//! XGROUP and XACK. A group is a named cursor.
+use model::controller::security::Resource;
+use model::stream::Id;
+use node_core::access::{Delete, Describe, Permit, Read};
+use node_core::cursors::{NamedCursor, Start};
+use wire::resp::Reply;
+
+use crate::client::Client;
+use crate::failure::{Failure, Result};
+use crate::words::Words;
+
+/// The arguments of CREATE and SETID.
+struct Place<'a> {
+    key: &'a str,
+    group: &'a str,
+    /// `None` for `$`.
+    after: Option<Id>,
+    read: Option<u64>,
+    makes_stream: bool,
+}
+
+impl<'a> Place<'a> {
+    fn parse(mut words: Words<'a>) -> Result<Self> {
+        let mut place = Self { key: words.name()?, group: words.name()?, after: None, read: None, makes_stream: false };
+        if !words.has("$") {
+            place.after = Some(if words.has("-") { Id::ZERO } else { words.id()? });
+        }
+        while !words.is_empty() {
+            if words.has("MKSTREAM") {
+                place.makes_stream = true;
+            } else if !words.has("ENTRIESREAD") {
+                return Err(Failure::syntax());
+            } else if !words.has("-1") {
+                place.read = Some(words.unsigned("value for ENTRIESREAD must be positive or -1")?);
+            }
+        }
+        Ok(place)
+    }
+
+    async fn find(&self, client: &Client) -> Result<(Permit<Read, NamedCursor>, Start)> {
+        let cursor = client.group(Read, self.key, self.group)?;
+        let id = match self.after {
+            Some(id) => id,
+            None => client.cursors().describe(&client.also(Describe, &cursor.stream)?).await?.last,
+        };
+        Ok((cursor, Start::After { id, read: self.read }))
+    }
+}
+
+pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
+    let place = Place::parse(words)?;
+    if place.makes_stream && client.find(Read, place.key)?.is_none() {
+        client.access().authorize(&client.caller(), Read, Resource::group(place.group))?;
+        client.queues().create_stream(&client.caller(), place.key).await?;
+    }
+    let (cursor, start) = place.find(client).await?;
+    client.cursors().open(&cursor, start).await?;
+    Ok(Reply::OK)
+}
+
+pub async fn set_id(client: &Client, words: Words<'_>) -> Result<Reply> {
+    let place = Place::parse(words)?;
+    if place.makes_stream {
+        return Err(Failure::syntax());
+    }
+    let (cursor, start) = place.find(client).await?;
+    client.cursors().seek_cursor(&cursor, start).await?;
+    Ok(Reply::OK)
+}
+
+pub async fn destroy(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let cursor = client.group(Delete, words.name()?, words.name()?)?;
+    client.cursors().close(&cursor).await?;
+    client.audit(format_args!("XGROUP DESTROY {} {}", cursor.stream.name(), cursor.name));
+    Ok(Reply::Integer(1))
+}
+
+pub async fn create_consumer(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let cursor = client.group(Read, words.name()?, words.name()?)?;
+    Ok(Reply::Integer(client.cursors().add_consumer(&cursor, words.name()?).await?.into()))
+}
+
+pub async fn delete_consumer(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let cursor = client.group(Read, words.name()?, words.name()?)?;
+    Ok(client.cursors().remove_consumer(&cursor, words.name()?).await?.into())
+}
+
+pub async fn acknowledge(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let cursor = client.group(Read, words.name()?, words.name()?)?;
+    Ok(client.cursors().accept(&cursor, &words.ids()?).await?.into())
+}

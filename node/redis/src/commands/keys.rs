@@ -1,0 +1,146 @@
+//! The commands for whole keys: finding, listing and deleting streams. A list has only what the client may describe.
+use std::fmt::Write;
+
+use model::controller::security::Operation;
+use model::stream::Refusal;
+use node_core::access::{Delete, Describe, Permit};
+use node_core::base::Pattern;
+use node_core::cursors::Stream;
+use wire::resp::Reply;
+
+use crate::client::Client;
+use crate::failure::{Failure, Result};
+use crate::words::Words;
+
+/// Four times the longest key.
+const GLOB_BYTES_MAX: usize = 1_024;
+
+/// How many of the keys exist.
+pub fn count(client: &Client, mut words: Words<'_>) -> Result<usize> {
+    let mut count = 0;
+    while !words.is_empty() {
+        count += usize::from(client.find(Describe, words.name()?)?.is_some());
+    }
+    Ok(count)
+}
+
+pub fn matching(client: &Client, pattern: &str) -> Result<Vec<String>> {
+    let pattern = glob(pattern)?;
+    let caller = client.caller();
+    let is_shown =
+        |stream: &Stream| pattern.is_match(stream.name()) && client.access().may(&caller, Operation::Describe, stream);
+    Ok(client.queues().streams().into_iter().filter(is_shown).map(|stream| stream.name().to_owned()).collect())
+}
+
+/// One reply has all keys, as COUNT is only a hint.
+pub fn scan(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    words.unsigned("invalid cursor")?;
+    let mut pattern = "*";
+    let mut wants_streams = true;
+    while !words.is_empty() {
+        if words.has("MATCH") {
+            pattern = words.name()?;
+        } else if words.has("TYPE") {
+            wants_streams = words.word()?.eq_ignore_ascii_case(b"stream");
+        } else if !words.has("COUNT") || words.count()? == 0 {
+            return Err(Failure::syntax());
+        }
+    }
+    let keys = if wants_streams { matching(client, pattern)? } else { Vec::new() };
+    Ok(Reply::Array(vec!["0".into(), Reply::array(keys)]))
+}
+
+pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    let mut streams = Vec::new();
+    while !words.is_empty() {
+        streams.extend(client.find(Delete, words.name()?)?);
+    }
+    // The keys go together or not at all.
+    if streams.iter().any(|stream| !stream.queue().is_own_stream()) {
+        return Err(Failure::err(Refusal::NotOwnTopic));
+    }
+    streams.sort_unstable_by_key(|stream| stream.group());
+    streams.dedup_by_key(|stream| stream.group());
+    delete_all(client, &streams).await?;
+    Ok(streams.len().into())
+}
+
+pub fn may_flush(client: &Client, mut words: Words<'_>) -> Result<()> {
+    let _the_same_here = words.has("SYNC") || words.has("ASYNC");
+    words.end()?;
+    match client.config.may_flush {
+        true => Ok(()),
+        false => {
+            Err(Failure::err("flushing is turned off: DEL the keys, or set redis.flush = true on a node for tests"))
+        }
+    }
+}
+
+/// Spares queues and plain topics.
+pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
+    may_flush(client, words)?;
+    let mut streams = Vec::new();
+    for stream in client.queues().streams() {
+        if stream.queue().is_own_stream() {
+            streams.push(client.also(Delete, &stream)?);
+        }
+    }
+    delete_all(client, &streams).await?;
+    Ok(Reply::OK)
+}
+
+async fn delete_all(client: &Client, streams: &[Permit<Delete, Stream>]) -> Result<()> {
+    for stream in streams {
+        client.queues().delete_stream(stream).await?;
+        client.audit(format_args!("DEL {}", stream.name()));
+    }
+    Ok(())
+}
+
+/// Translates `*`, `?`, `[a-z]`, `[^a]` and `\` into a regular expression.
+pub fn glob(pattern: &str) -> Result<Pattern> {
+    if pattern.len() > GLOB_BYTES_MAX {
+        return Err(Failure::err(format!("a pattern may have {GLOB_BYTES_MAX} bytes")));
+    }
+
+    let mut expression = "(?s)^".to_owned();
+    let mut is_in_class = false;
+    let mut letters = pattern.chars();
+    while let Some(letter) = letters.next() {
+        match (letter, is_in_class) {
+            ('*', false) => expression.push_str(".*"),
+            ('?', false) => expression.push('.'),
+            ('[', false) | (']', true) => {
+                is_in_class = !is_in_class;
+                expression.push(letter);
+            }
+            ('^', true) if expression.ends_with('[') => expression.push(letter),
+            ('-', true) => expression.push(letter),
+            _ => {
+                let literal = if letter == '\\' { letters.next().unwrap_or(letter) } else { letter };
+                let _a_string_takes_all = write!(expression, "\\x{{{:x}}}", u32::from(literal));
+            }
+        }
+    }
+    Pattern::new(&(expression + "$"), usize::MAX).map_err(|_| Failure::err(format!("invalid pattern '{pattern}'")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_glob_matches_whole_keys() {
+        for (pattern, fits, other) in [
+            ("orders:*", "orders:eu", "old-orders:eu"),
+            ("a?c", "aéc", "ac"),
+            ("[a-c]x", "bx", "dx"),
+            ("[^a]", "^", "a"),
+            ("a.\\*(", "a.*(", "ab*("),
+        ] {
+            let glob = glob(pattern).unwrap();
+            assert!(glob.is_match(fits) && !glob.is_match(other), "{pattern}");
+        }
+        assert!(glob("[a").is_err());
+    }
+}

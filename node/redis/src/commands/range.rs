@@ -1,0 +1,81 @@
+//! XRANGE and XREVRANGE. Bounded: a reply beyond `GATHERED_BYTES_MAX` announces its length, and follows page by page.
+use node_core::access::{Permit, Read};
+use node_core::cursors::{Mark, Span, Stream};
+use wire::resp::Reply;
+
+use super::SENT;
+use crate::client::Client;
+use crate::entry::Entries;
+use crate::failure::{Failure, Result};
+use crate::words::Words;
+
+/// The bytes of entries that a command gathers before it answers.
+pub const GATHERED_BYTES_MAX: usize = 8 << 20;
+
+/// The first entries of a span, and the span of the others, whose count is 0 if there are none.
+pub async fn gather(client: &Client, stream: &Permit<Read, Stream>, mut span: Span) -> Result<(Entries, Span)> {
+    let mut entries = Entries::default();
+    while span.count > 0 && entries.bytes.len() < GATHERED_BYTES_MAX {
+        let page = client.cursors().read(stream, span).await?;
+        let before = entries.bytes.len();
+        entries.extend(&page.entries);
+        client.outbox.keep(entries.bytes.len() - before)?;
+
+        let count = (span.count - page.entries.len()).min(page.left.try_into().unwrap_or(usize::MAX));
+        span = Span { count, ..span.within(&page.rest) };
+    }
+    Ok((entries, span))
+}
+
+pub fn too_large() -> Failure {
+    Failure::err(format!("the reply would have more than {GATHERED_BYTES_MAX} bytes: give a smaller COUNT"))
+}
+
+/// Such a log has gaps, so the length of a range is not known ahead.
+fn is_compacted(client: &Client, stream: &Stream) -> bool {
+    let image = client.image();
+    let topic = image.topic_by_id(stream.queue().topic).filter(|_| stream.queue().is_partition());
+    topic.is_some_and(|topic| image.compaction(topic, Some(client.node_id())).is_some())
+}
+
+pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Result<Reply> {
+    let key = words.name()?;
+    let (from, to) = if backwards {
+        let to = words.stop()?;
+        (words.start()?, to)
+    } else {
+        (words.start()?, words.stop()?)
+    };
+    let mut count = usize::MAX;
+    while words.has("COUNT") {
+        count = words.count()?;
+    }
+    words.end()?;
+
+    let stream = client.stream(Read, key)?;
+    if count == 0 {
+        return Ok(Reply::NullArray);
+    }
+    let span = Span { from: Mark::Id(from), to: Mark::after(to), count, backwards, confirmed: true };
+    let (first, mut rest) = gather(client, &stream, span).await?;
+    if rest.count > 0 && is_compacted(client, &stream) {
+        return Err(too_large());
+    }
+    client.put(Reply::ArrayOf(first.count + rest.count)).await;
+    client.put(Reply::Encoded(first.bytes)).await;
+
+    while rest.count > 0 {
+        // Other large replies get their turn between the pages.
+        client.outbox.release();
+        client.outbox.wait_for_permit().await;
+
+        let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the right to read is revoked"))?;
+        let page = client.cursors().read(&stream, rest).await.map_err(Failure::cut)?;
+        if page.entries.is_empty() {
+            return Err(Failure::cut("entries of the range are deleted"));
+        }
+        rest = Span { count: rest.count - page.entries.len(), ..rest.within(&page.rest) };
+        client.put(Reply::Encoded(Entries::of(&page.entries).bytes)).await;
+    }
+    Ok(SENT)
+}

@@ -1,0 +1,392 @@
+//! XREAD and XREADGROUP: look at each key, and if none has entries, wait for any of them and look again.
+//! Invariants: only waits are cancelled, never a take; entries that a consumer has taken reach it, or its connection
+//! ends.
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all, ready, try_join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use model::stream::{Id, Position, Terms};
+use node_core::access::{Describe, Permit, Read};
+use node_core::cursors::{Claim, Claimable, Entry, Mark, NamedCursor, Seen, Span, Stream, Take};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use wire::resp::{Reply, Verb, shown};
+
+use super::range::GATHERED_BYTES_MAX;
+use super::{SENT, claims};
+use crate::client::Client;
+use crate::entry::Entries;
+use crate::failure::{End, Failure, Result};
+use crate::words::{self, Words};
+
+/// Keys that are looked at together.
+const AT_ONCE: usize = 16;
+/// The time that an XREAD has for a look, however short its BLOCK.
+const LOOK: Duration = Duration::from_secs(2);
+/// Stands for BLOCK 0.
+const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+
+/// Where the entries of a key begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Begin {
+    After(Id),
+    /// `$`, until the first look has found the last id.
+    New,
+    /// `+`
+    Newest,
+    /// `>`
+    Unread,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Member<'a> {
+    group: &'a str,
+    consumer: &'a str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Options<'a> {
+    member: Option<Member<'a>>,
+    count: usize,
+    block: Option<Duration>,
+    needs_ack: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Source<'a> {
+    key: &'a str,
+    begin: Begin,
+}
+
+enum Found<'a> {
+    Entries(Entries),
+    /// The consumer's own entries, whose records are yet to be read. There may be none.
+    Owned(Permit<Read, NamedCursor>, Vec<Position>),
+    /// Ends when another look may find more.
+    Nothing(BoxFuture<'a, ()>),
+}
+
+fn parse(mut words: Words<'_>, verb: Verb) -> Result<(Options<'_>, Vec<Source<'_>>)> {
+    let is_group = verb == Verb::XReadGroup;
+    let mut options = Options { member: None, count: usize::MAX, block: None, needs_ack: true };
+    while !words.has("STREAMS") {
+        if words.has("COUNT") {
+            options.count = Some(words.count()?).filter(|count| *count > 0).unwrap_or(usize::MAX);
+        } else if words.has("BLOCK") {
+            let block = Duration::from_millis(words.unsigned("timeout is negative")?);
+            options.block = Some(if block.is_zero() { FOR_EVER } else { block.min(FOR_EVER) });
+        } else if is_group && words.has("GROUP") {
+            options.member = Some(Member { group: words.name()?, consumer: words.name()? });
+        } else if is_group && words.has("NOACK") {
+            options.needs_ack = false;
+        } else {
+            return Err(Failure::syntax());
+        }
+    }
+
+    if words.is_empty() || !words.0.len().is_multiple_of(2) {
+        let (name, ids) = if is_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
+        let text = format!("Unbalanced '{name}' list of streams: for each stream key an {ids} must be specified.");
+        return Err(Failure::err(text));
+    }
+    if is_group && options.member.is_none() {
+        return Err(Failure::err("Missing GROUP option for XREADGROUP"));
+    }
+
+    let (keys, ids) = words.0.split_at(words.0.len() / 2);
+    let mut sources = Vec::with_capacity(keys.len());
+    for (key, id) in keys.iter().zip(ids) {
+        let begin = match (&id[..], is_group) {
+            (b">", true) => Begin::Unread,
+            (b"$", false) => Begin::New,
+            (b"+", false) => Begin::Newest,
+            (b">", false) => return Err(Failure::err("The > ID can be specified only when calling XREADGROUP")),
+            (b"$" | b"+", true) => {
+                return Err(Failure::err("XREADGROUP takes > for new entries, or an ID for pending ones"));
+            }
+            _ => Begin::After(words::id(id, 0).ok_or_else(words::invalid_id)?),
+        };
+        sources.push(Source { key: words::name(key)?, begin });
+    }
+    Ok((options, sources))
+}
+
+pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool) -> Result<Reply> {
+    let (options, mut sources) = parse(words, verb)?;
+    let keys: Vec<&str> = sources.iter().map(|source| source.key).collect();
+    let until = options.block.filter(|_| may_block).map(|block| Instant::now() + block);
+    let mut reader = Reader { client, options, until, is_first: true };
+    reader.check(&keys).await?;
+
+    let mut blocked = None;
+    loop {
+        let changes = client.access().changes();
+        let all = match reader.look_at_all(&mut sources).await {
+            Err(Failure::NoMemory) => {
+                client.outbox.wait_for_permit().await;
+                continue;
+            }
+            all => all?,
+        };
+        let mut waits = FuturesUnordered::new();
+        let mut news = Vec::new();
+        for (key, found) in keys.iter().zip(all) {
+            match found {
+                Found::Nothing(wait) => waits.push(wait),
+                found => news.push((*key, found)),
+            }
+        }
+        if !news.is_empty() {
+            drop(blocked);
+            return send(client, news).await;
+        }
+        let Some(until) = until else { return Ok(Reply::NullArray) };
+
+        reader.is_first = false;
+        client.outbox.release();
+        blocked.get_or_insert_with(|| client.stats.block());
+        tokio::select! {
+            biased;
+            _ = client.has_left.wait() => return Err(Failure::End(End::Closed)),
+            () = sleep_until(until) => return Ok(Reply::NullArray),
+            () = client.holds_too_long() => return Ok(Reply::NullArray),
+            // The next look asks for its permits again.
+            () = client.access().changed_since(changes) => {}
+            _ = waits.next() => {}
+        }
+        drop(waits);
+        client.running.ended(&keys).await;
+    }
+}
+
+async fn send(client: &Client, news: Vec<(&str, Found<'_>)>) -> Result<Reply> {
+    client.put(Reply::KeysOf(news.len())).await;
+    for (key, found) in news {
+        client.put(Reply::Key(key.to_owned().into())).await;
+        match found {
+            Found::Entries(entries) => {
+                client.put(Reply::ArrayOf(entries.count)).await;
+                client.put(Reply::Encoded(entries.bytes)).await;
+            }
+            Found::Owned(cursor, owned) => claims::send_entries(client, &cursor, &owned).await?,
+            Found::Nothing(_) => client.put(Reply::ArrayOf(0)).await,
+        }
+    }
+    Ok(SENT)
+}
+
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    client: &'a Client,
+    options: Options<'a>,
+    /// Set if the command may block.
+    until: Option<Instant>,
+    is_first: bool,
+}
+
+impl<'a> Reader<'a> {
+    /// Makes sure that a group of several keys takes from none of them if it is refused for one.
+    async fn check(self, keys: &[&str]) -> Result<()> {
+        let Some(member) = self.options.member.filter(|_| keys.len() > 1) else { return Ok(()) };
+        for some in keys.chunks(AT_ONCE) {
+            let checks: Vec<_> = some.iter().map(|key| self.check_one(key, member)).collect();
+            try_join_all(checks).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_one(self, key: &str, member: Member<'_>) -> Result<()> {
+        let checked = async {
+            if !self.is_down(&self.client.group(Read, key, member.group)?.stream) {
+                self.client.cursors().describe_cursor(&self.client.group(Describe, key, member.group)?).await?;
+            }
+            Ok(())
+        };
+        checked.await.map_err(|failure| member.explain(failure, key))
+    }
+
+    /// A take from a stream without a majority would outlast the BLOCK.
+    fn is_down(self, stream: &Stream) -> bool {
+        self.is_first && self.until.is_some() && self.client.is_majority_down(stream.group())
+    }
+
+    /// What the first keys have, in their order. Once a reply is large enough, further keys wait for the next command.
+    async fn look_at_all(self, sources: &mut [Source<'a>]) -> Result<Vec<Found<'a>>> {
+        let mut all = Vec::new();
+        let mut bytes = 0;
+        let mut refused = None;
+        for some in sources.chunks_mut(AT_ONCE) {
+            let looks: Vec<_> = some.iter_mut().map(|source| self.look(source).boxed()).collect();
+            for found in join_all(looks).await {
+                all.push(match found {
+                    Ok(found) => found,
+                    Err(failure @ Failure::Refused(_)) if self.options.member.is_some() => {
+                        refused.get_or_insert(failure);
+                        Found::Nothing(ready(()).boxed())
+                    }
+                    Err(failure) => return Err(failure),
+                });
+                bytes += all.last().map_or(0, Found::bytes);
+            }
+            if bytes >= GATHERED_BYTES_MAX || self.client.outbox.keep(bytes).is_err() {
+                break;
+            }
+        }
+        // What is taken from one key must reach the consumer, whatever has become of another.
+        refused.filter(|_| bytes == 0).map_or(Ok(all), Err)
+    }
+
+    async fn look(self, source: &mut Source<'a>) -> Result<Found<'a>> {
+        let key = source.key;
+        if let Some(member) = self.options.member {
+            return self.take(member, source).await.map_err(|failure| member.explain(failure, key));
+        }
+
+        let read = match self.until {
+            Some(until) => timeout_at(until.max(Instant::now() + LOOK), self.read(source)).await.ok(),
+            None => Some(self.read(source).await),
+        };
+        match read {
+            Some(Err(Failure::NoKey)) => {
+                if !matches!(source.begin, Begin::After(_)) {
+                    source.begin = Begin::After(Id::ZERO);
+                }
+                Ok(Found::Nothing(created(self.client, key).boxed()))
+            }
+            Some(found) if self.until.is_none() || !matches!(found, Err(Failure::Unavailable(_))) => found,
+            // Nobody leads the stream, and the client has asked to wait.
+            _ => Ok(Found::Nothing(ready(()).boxed())),
+        }
+    }
+
+    async fn read(self, source: &mut Source<'a>) -> Result<Found<'a>> {
+        let cursors = self.client.cursors();
+        let stream = self.client.stream(Read, source.key)?;
+        let after = match source.begin {
+            Begin::After(id) => id,
+            _ => cursors.describe(&self.client.also(Describe, &stream)?).await?.last,
+        };
+
+        let span = match source.begin {
+            Begin::Newest => Span { backwards: true, ..Span::tail(Mark::START, 1) },
+            _ => Span { confirmed: self.until.is_none(), ..Span::tail(Mark::after(after), self.options.count) },
+        };
+        // A look that is repeated must find the same entries.
+        if source.begin == Begin::New {
+            source.begin = Begin::After(after);
+        }
+        let page = cursors.read(&stream, span).await?;
+        if !page.entries.is_empty() {
+            return self.keep(&page.entries);
+        }
+        source.begin = Begin::After(after);
+        Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait(&stream, page.seen).await) })))
+    }
+
+    async fn take(self, member: Member<'_>, source: &Source<'_>) -> Result<Found<'a>> {
+        let cursors = self.client.cursors();
+        let cursor = self.client.group(Read, source.key, member.group)?;
+        if let Begin::After(after) = source.begin {
+            let owned = self.owned(&cursor, member.consumer, after).await?;
+            return Ok(Found::Owned(cursor, owned));
+        }
+
+        let mut seen = Seen::default();
+        if !self.is_down(&cursor.stream) {
+            let Options { count, needs_ack, .. } = self.options;
+            let page = cursors.take(&cursor, Take { consumer: member.consumer.to_owned(), count }).await?;
+            if !needs_ack {
+                cursors.accept(&cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
+            }
+            if !page.entries.is_empty() {
+                // A take cannot be repeated, but its records can be read again.
+                let taken = page.entries.iter().map(|entry| entry.position);
+                return Ok(self.keep(&page.entries).unwrap_or_else(|_| Found::Owned(cursor, taken.collect())));
+            }
+            seen = page.seen;
+        }
+        Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait_unread(&cursor, seen).await) })))
+    }
+
+    fn keep(self, entries: &[Entry]) -> Result<Found<'a>> {
+        let entries = Entries::of(entries);
+        self.client.outbox.keep(entries.bytes.len())?;
+        Ok(Found::Entries(entries))
+    }
+
+    /// Delivers the consumer's pending entries to it again.
+    async fn owned(self, cursor: &Permit<Read, NamedCursor>, consumer: &str, after: Id) -> Result<Vec<Position>> {
+        let mut owned = Vec::new();
+        let mut next = after.next();
+        while let Some(from) = next.filter(|_| owned.len() < self.options.count) {
+            let of = Claimable::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
+            let claim =
+                Claim { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
+            let (claimed, goes_on) = self.client.cursors().claim(cursor, claim).await?;
+            next = goes_on.filter(|_| self.client.outbox.keep(size_of_val(&claimed.messages[..])).is_ok());
+            owned.extend(claimed.messages);
+        }
+        Ok(owned)
+    }
+}
+
+/// Ends when the key names something.
+async fn created(client: &Client, key: &str) {
+    let mut images = client.image_watch();
+    while matches!(client.queues().stream(key), Ok(None)) && images.changed().await.is_ok() {}
+}
+
+impl Found<'_> {
+    fn bytes(&self) -> usize {
+        match self {
+            Found::Entries(entries) => entries.bytes.len(),
+            Found::Owned(_, owned) => size_of_val(&owned[..]),
+            Found::Nothing(_) => 0,
+        }
+    }
+}
+
+impl Member<'_> {
+    fn explain(self, failure: Failure, key: &str) -> Failure {
+        let [key, group] = [key, self.group].map(|name| shown(name.as_bytes()));
+        match failure {
+            Failure::NoKey | Failure::NoGroup => Failure::Refused(format!(
+                "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"
+            )),
+            other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::split;
+
+    #[test]
+    fn each_key_gets_its_id() {
+        let words = split("block 0 GROUP streams c NOACK COUNT 0 STREAMS a b > 7");
+        let (options, sources) = parse(Words(&words), Verb::XReadGroup).unwrap();
+        let member = Some(Member { group: "streams", consumer: "c" });
+        assert_eq!(options, Options { member, count: usize::MAX, block: Some(FOR_EVER), needs_ack: false });
+        let after = Begin::After(Id { ms: 7, seq: 0 });
+        assert_eq!(sources, [Source { key: "a", begin: Begin::Unread }, Source { key: "b", begin: after }]);
+    }
+
+    #[test]
+    fn a_malformed_read_is_refused_in_words() {
+        for (verb, line, words) in [
+            (Verb::XRead, "COUNT 1 BLOCK 1", "syntax error"),
+            (Verb::XRead, "GROUP g c STREAMS a 0", "syntax error"),
+            (Verb::XRead, "BLOCK -1 STREAMS a 0", "timeout is negative"),
+            (Verb::XRead, "STREAMS a b 0", "Unbalanced 'xread'"),
+            (Verb::XRead, "STREAMS a >", "only when calling XREADGROUP"),
+            (Verb::XReadGroup, "COUNT 1 NOACK STREAMS a >", "Missing GROUP"),
+            (Verb::XReadGroup, "GROUP g c STREAMS a $", "takes >"),
+        ] {
+            let all = split(line);
+            let refused = parse(Words(&all), verb);
+            assert!(matches!(&refused, Err(Failure::Refused(text)) if text.contains(words)), "{line}: {refused:?}");
+        }
+    }
+}

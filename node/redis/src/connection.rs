@@ -1,0 +1,114 @@
+//! One client connection: reading, running commands and writing, side by side in one task.
+//! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read.
+use std::sync::Arc;
+use std::time::Duration;
+
+use node_core::seams::{Stop, Stream};
+use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::client::Client;
+use super::failure::End;
+use super::input::{Input, LOGIN_WITHIN};
+use super::pipeline::Pipeline;
+use super::{LISTENER, Shared};
+
+/// Requests that are read and not begun; the budget bounds their bytes.
+const READ_AHEAD: usize = 256;
+/// How long a client has to read the last reply. Closing with unread input resets the connection, and loses it.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Serves one connection until either side ends it. Without `has_place` it is refused.
+pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+    let peer = stream.peer_addr();
+    if let End::Failed(why) = Box::pin(open(stream, &shared, &stop, has_place)).await {
+        shared.metrics().connections_failed.get_or_create(&LISTENER).inc();
+        tracing::debug!(%peer, why, "redis connection closed");
+    }
+}
+
+async fn open(stream: Stream, shared: &Arc<Shared>, stop: &Stop, has_place: bool) -> End {
+    let access = &shared.rooms.access;
+    let via = stream.local_addr();
+    stream.keep_alive();
+
+    // A pool opens connections long before it uses them.
+    let is_in_a_hurry = !has_place || access.switches().requires_login();
+    let opened = tokio::select! {
+        biased;
+        opened = access.open(stream, LISTENER) => opened,
+        () = stop.stopped() => return End::Closed,
+        () = sleep(if has_place { LOGIN_WITHIN } else { LINGER }), if is_in_a_hurry => return End::Closed,
+    };
+    let (stream, mut caller) = match opened {
+        Ok(opened) => opened,
+        Err(error) => return End::Failed(error.to_string()),
+    };
+
+    if !has_place {
+        return refuse(stream, "max number of clients reached".to_owned()).await;
+    }
+    if let Err(refusal) = access.admits_transport(&caller) {
+        return refuse(stream, access.refuse(&caller, refusal).to_string()).await;
+    }
+    if let Some(user) = access.certified(&caller).await {
+        caller = caller.as_principal(user);
+    }
+
+    let client = Client::new(shared.clone(), caller, via);
+    tokio::select! {
+        biased;
+        refusal = access.revoked(|| client.may_stay()) => End::Failed(refusal.to_string()),
+        end = Box::pin(converse(stream, &client, stop)) => end,
+    }
+}
+
+async fn refuse(mut stream: Stream, why: String) -> End {
+    let told = async {
+        stream.write_all(format!("-ERR {why}\r\n").as_bytes()).await?;
+        stream.shutdown().await
+    };
+    drop(timeout(LINGER, told).await);
+    linger(stream).await;
+    End::Failed(why)
+}
+
+async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let (sender, requests) = mpsc::channel(READ_AHEAD);
+
+    let reading = async {
+        tokio::select! {
+            biased;
+            () = stop.stopped() => {}
+            () = Input::new(client, &mut reader).forward(sender) => {}
+        }
+        let _only_here = client.has_left.set(());
+        std::future::pending().await
+    };
+    let running = async {
+        let end = tokio::select! {
+            biased;
+            never = reading => never,
+            end = Box::pin(Pipeline::new(client).run(requests)) => end,
+        };
+        client.outbox.close();
+        Ok(end)
+    };
+
+    match futures::future::try_join(client.outbox.write_all(&mut writer), running).await {
+        Ok(((), end)) => {
+            if !stop.is_stopped() {
+                linger(reader).await;
+            }
+            end
+        }
+        Err(_) if client.has_left.initialized() => End::Closed,
+        Err(error) => End::Failed(error.to_string()),
+    }
+}
+
+async fn linger(mut reader: impl AsyncRead + Unpin) {
+    drop(timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
+}

@@ -1,0 +1,155 @@
+//! Converts between the fields of an entry and a record: the fields are headers, and one may be the value instead.
+//! Invariant: an entry comes back with the fields that it was added with, in their order.
+use bytes::Bytes;
+use model::stream::Id;
+use node_core::base::message::{REDIS_VALUE, RESERVED};
+use node_core::cursors::Entry;
+use wire::kafka::batch::Record;
+use wire::resp::{Reply, put_array, put_bulk};
+
+pub struct Parts<'a> {
+    pub value: Option<&'a [u8]>,
+    pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
+}
+
+/// `fields` are names and values in turn. `value_field` is the topic's config. The header `REDIS_VALUE` takes
+/// the place of the field that becomes the value.
+pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
+    let mut headers: Vec<_> = fields.chunks_exact(2).map(|field| (&field[0][..], Some(&field[1][..]))).collect();
+    let place = match value_field {
+        // Such names have a meaning in a record with a value.
+        _ if headers.iter().any(|(name, _)| *name == REDIS_VALUE || name.starts_with(RESERVED)) => None,
+        "" => (headers.len() == 1).then_some(0),
+        wanted => headers.iter().position(|(name, _)| *name == wanted.as_bytes()),
+    };
+
+    let value = place.and_then(|place| {
+        let (name, value) = headers[place];
+        headers[place] = (REDIS_VALUE, Some(name));
+        value
+    });
+    Parts { value, headers }
+}
+
+/// Calls `field` with each name and value. A record of another protocol begins with the fields `value` and `key`.
+fn each_field(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
+    let Record { key, value, headers, .. } = record;
+    let place = value.as_ref().and_then(|_| headers.clone().position(|header| header.key == REDIS_VALUE));
+    let body = value.as_deref().unwrap_or_default();
+
+    // Every entry has a field.
+    if (value.is_some() && place.is_none()) || (key.is_none() && headers.is_empty()) {
+        field(b"value", body);
+    }
+    if let Some(key) = key {
+        field(b"key", key);
+    }
+    for (index, header) in headers.clone().enumerate() {
+        let text = header.value.as_deref().unwrap_or_default();
+        if place == Some(index) {
+            field(text, body);
+        } else if value.is_none() || !header.key.starts_with(RESERVED) {
+            field(&header.key, text);
+        }
+    }
+}
+
+/// Writes the id and the fields.
+pub fn put(out: &mut Vec<u8>, entry: &Entry) {
+    let mut count = 0;
+    each_field(&entry.record, |_, _| count += 2);
+
+    put_array(out, 2);
+    put_bulk(out, entry.position.id.to_string().as_bytes());
+    put_array(out, count);
+    each_field(&entry.record, |name, value| {
+        put_bulk(out, name);
+        put_bulk(out, value);
+    });
+}
+
+pub fn reply(entry: &Entry) -> Reply {
+    let mut out = Vec::new();
+    put(&mut out, entry);
+    Reply::Encoded(out)
+}
+
+pub fn id_reply(id: Id) -> Reply {
+    id.to_string().into()
+}
+
+/// Encoded entries, which keep no batch in memory.
+#[derive(Default)]
+pub struct Entries {
+    pub count: usize,
+    pub bytes: Vec<u8>,
+}
+
+impl Entries {
+    pub fn of(entries: &[Entry]) -> Self {
+        let mut all = Self::default();
+        all.extend(entries);
+        all
+    }
+
+    pub fn extend(&mut self, entries: &[Entry]) {
+        self.count += entries.len();
+        for entry in entries {
+            put(&mut self.bytes, entry);
+        }
+    }
+
+    pub fn into_array(mut self) -> Reply {
+        let mut out = Vec::with_capacity(16 + self.bytes.len());
+        put_array(&mut out, self.count);
+        out.append(&mut self.bytes);
+        Reply::Encoded(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::compression::Compression;
+    use wire::kafka::batch::BatchBuilder;
+
+    use super::*;
+    use crate::words::split;
+    use node_core::base::message::record;
+
+    fn fields(key: Option<&[u8]>, parts: &Parts<'_>) -> String {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push_with_headers(0, key, parts.value, &parts.headers);
+        let mut fields = Vec::new();
+        each_field(&record(&batch.build().unwrap(), 0).unwrap(), |name, value| {
+            fields.push(format!("{} {}", name.escape_ascii(), value.escape_ascii()));
+        });
+        fields.join(" ")
+    }
+
+    #[test]
+    fn fields_come_back_as_they_were_added_whichever_is_the_value() {
+        for (line, value_field, value) in [
+            ("data 1", "", Some("1")),
+            ("a 1 a 2", "", None),
+            ("a 1 payload 2 payload 3", "payload", Some("2")),
+            ("a 1", "payload", None),
+            ("redis.value 1 payload 2", "payload", None),
+            ("amqp.exchange 1", "", None),
+        ] {
+            let words = split(line);
+            let parts = to_parts(&words, value_field);
+            assert_eq!(parts.value, value.map(str::as_bytes), "{line}");
+            assert_eq!(fields(None, &parts), line);
+        }
+    }
+
+    #[test]
+    fn a_record_of_another_protocol_shows_its_value_its_key_and_its_own_headers() {
+        let headers: Vec<(&[u8], Option<&[u8]>)> = vec![(b"amqp.exchange", Some(b"x")), (b"trace", Some(b"t"))];
+        assert_eq!(fields(Some(b"k"), &Parts { value: Some(b"v"), headers }), "value v key k trace t");
+
+        let empty = Parts { value: None, headers: Vec::new() };
+        assert_eq!(fields(Some(b"k"), &empty), "key k");
+        assert_eq!(fields(None, &empty), "value ");
+    }
+}

@@ -1,0 +1,88 @@
+//! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
+use model::stream::{IdRefusal, Refusal};
+use node_core::access::Forbidden;
+use node_core::cursors::StreamError;
+use node_core::queues::{KeyError, TopologyFailure};
+
+pub type Result<T> = std::result::Result<T, Failure>;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The text of an error reply, which begins with its code. Nothing has changed.
+    Refused(String),
+    /// Each command has its own reply to these two.
+    NoKey,
+    NoGroup,
+    /// The reply is large, and finds no permit. Nothing is sent or changed, and the command runs again with a permit.
+    NoMemory,
+    /// The cluster does not answer. A change may have been made.
+    Unavailable(String),
+    End(End),
+}
+
+/// Why a connection ends.
+#[derive(Debug, PartialEq, Eq)]
+pub enum End {
+    /// The client has left, or the node stops.
+    Closed,
+    Failed(String),
+}
+
+impl Failure {
+    pub fn err(text: impl std::fmt::Display) -> Self {
+        Self::Refused(format!("ERR {text}"))
+    }
+
+    pub fn syntax() -> Self {
+        Self::err("syntax error")
+    }
+
+    /// For a reply that is begun, which no error can follow.
+    pub fn cut(why: impl std::fmt::Display) -> Self {
+        Self::End(End::Failed(format!("a reply cannot be finished: {why}")))
+    }
+}
+
+impl From<Forbidden> for Failure {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::Refused(format!("NOPERM {}", forbidden.with_advice()))
+    }
+}
+
+impl From<StreamError> for Failure {
+    fn from(error: StreamError) -> Self {
+        match error {
+            StreamError::Deleted => Self::NoKey,
+            StreamError::Refused(Refusal::NoCursor) => Self::NoGroup,
+            StreamError::Refused(Refusal::Exists) => {
+                Self::Refused("BUSYGROUP Consumer Group name already exists".to_owned())
+            }
+            StreamError::Refused(Refusal::Id(IdRefusal::NotGreater)) => {
+                Self::err("The ID specified in XADD is equal or smaller than the target stream top item")
+            }
+            StreamError::Refused(Refusal::CursorFull) => {
+                Self::err("the group holds as many pending entries and consumers as it may: XACK first")
+            }
+            StreamError::Refused(Refusal::LogFull) => {
+                Self::err("the groups of this stream hold as many pending entries as they may: XACK first")
+            }
+            StreamError::Forbidden(forbidden) => forbidden.into(),
+            StreamError::Unavailable(_) => Self::Unavailable(error.to_string()),
+            other => Self::err(other),
+        }
+    }
+}
+
+impl From<KeyError> for Failure {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::NoStream(_) => Self::Refused(format!("WRONGTYPE {error}")),
+            KeyError::Forbidden(forbidden) | KeyError::Topology(TopologyFailure::Forbidden(forbidden)) => {
+                forbidden.into()
+            }
+            KeyError::Stream(error) => error.into(),
+            KeyError::Topology(TopologyFailure::Unavailable(why)) => Self::Unavailable(why),
+            KeyError::Topology(refused) => Self::err(refused),
+        }
+    }
+}

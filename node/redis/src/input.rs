@@ -1,0 +1,164 @@
+//! Reads the requests of a connection ahead of their commands, and so notices a client that leaves while it is blocked.
+//! Invariants: memory is taken from the node's budget as bytes arrive, never by an announced length; a client that has
+//! yet to log in takes none, and has one small request read at a time.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use node_core::listening::{Allowance, Held, Taken, UNIT_BYTES};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+use wire::resp::{Decoder, Limits, Request};
+
+use super::client::Client;
+use super::failure::End;
+use super::outbox::{STALL, STEP_WITHIN};
+
+/// How long a client has to log in, if it must. People type their password at `redis-cli`.
+pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);
+/// One argument may be as long as the body of an AMQP message.
+const LIMITS: Limits = Limits { words: 1 << 16, word_bytes: 16 << 20, bytes: 17 << 20 };
+const LIMITS_OF_STRANGER: Limits = Limits { words: 10, word_bytes: 16 << 10, bytes: 64 << 10 };
+/// The most bytes of one read.
+const READ_BYTES: usize = 16 << 10;
+/// A request up to this size takes its budget when it is whole, and a longer one step by step.
+const SMALL_BYTES: usize = 64 << 10;
+pub const STEP_BYTES: usize = 128 << 10;
+
+/// What a request holds until it is answered.
+#[derive(Default)]
+pub struct Hold {
+    own: Option<OwnedSemaphorePermit>,
+    budget: Vec<Held>,
+    beyond_budget: Option<Taken>,
+    /// Set for a large request.
+    since: Option<Arc<Instant>>,
+    /// The next request is read when this is dropped.
+    turn: Option<oneshot::Sender<()>>,
+}
+
+pub struct Received {
+    pub request: Request,
+    pub hold: Hold,
+}
+
+/// A request, or why none can follow.
+pub type Next = Result<Received, Ended>;
+
+pub enum Ended {
+    Protocol(wire::resp::Error),
+    Connection(End),
+}
+
+pub struct Input<'a, R> {
+    client: &'a Client,
+    socket: R,
+    bytes: BytesMut,
+    decoder: Decoder,
+    /// `SMALL_BYTES` of requests need no budget, so that other clients can only slow this one down.
+    own: Arc<Semaphore>,
+    allowance: Allowance,
+    /// Set while the client has yet to log in.
+    login_until: Option<Instant>,
+}
+
+impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
+    pub fn new(client: &'a Client, socket: R) -> Self {
+        let allowance = client.budget.connection();
+        let own = Arc::new(Semaphore::new(SMALL_BYTES));
+        Self { client, socket, bytes: BytesMut::new(), decoder: Decoder::default(), own, allowance, login_until: None }
+    }
+
+    /// Hands on the requests until there are no more.
+    pub async fn forward(mut self, requests: mpsc::Sender<Next>) {
+        loop {
+            let mut next = self.next().await;
+            let is_last = next.is_err();
+            let answered = next.as_mut().ok().filter(|_| self.login_until.is_some()).map(|received| {
+                let (turn, answered) = oneshot::channel();
+                received.hold.turn = Some(turn);
+                answered
+            });
+
+            // A client that leaves while its requests wait here would not be noticed.
+            if !matches!(timeout(STALL, requests.send(next)).await, Ok(Ok(()))) || is_last {
+                return;
+            }
+            if let Some(answered) = answered {
+                let _only_ever_dropped = answered.await;
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Next {
+        let mut hold = Hold::default();
+        let mut covered = SMALL_BYTES;
+        let mut step_until = None;
+        loop {
+            let is_stranger = self.client.is_stranger();
+            self.login_until = is_stranger.then(|| self.login_until.unwrap_or_else(|| Instant::now() + LOGIN_WITHIN));
+            let limits = if is_stranger { LIMITS_OF_STRANGER } else { LIMITS };
+            let request = self.decoder.next(&mut self.bytes, limits).map_err(Ended::Protocol)?;
+
+            let bytes = request.as_ref().map_or(self.decoder.bytes() + self.bytes.len(), |request| request.bytes);
+            while !is_stranger && bytes > covered {
+                timeout(STALL, hold.step(&self.allowance, self.client)).await.map_err(|_| late("finds no memory"))?;
+                covered += STEP_BYTES;
+                step_until = Some(Instant::now() + STEP_WITHIN);
+            }
+
+            let Some(request) = request else {
+                self.read(self.login_until.or(step_until)).await?;
+                continue;
+            };
+            if bytes > SMALL_BYTES {
+                // The rest of the input would keep the large buffer alive.
+                self.bytes = BytesMut::from(&self.bytes[..]);
+            } else if !is_stranger {
+                tokio::select! {
+                    biased;
+                    own = self.own.clone().acquire_many_owned(bytes.max(UNIT_BYTES) as u32) => hold.own = own.ok(),
+                    held = timeout(STALL, self.allowance.frame(bytes)) => {
+                        hold.budget.push(held.map_err(|_| late("finds no memory"))?);
+                    }
+                }
+            }
+            return Ok(Received { request, hold });
+        }
+    }
+
+    async fn read(&mut self, until: Option<Instant>) -> Result<(), Ended> {
+        if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 4 {
+            self.bytes.reserve(READ_BYTES);
+        }
+        let mut room = (&mut self.bytes).limit(READ_BYTES);
+        let read = self.socket.read_buf(&mut room);
+        let read = match until {
+            Some(until) if until <= Instant::now() => return Err(late("comes too late")),
+            Some(until) => timeout_at(until, read).await.map_err(|_| late("comes too late"))?,
+            None => read.await,
+        };
+        if read.is_ok_and(|count| count > 0) { Ok(()) } else { Err(Ended::Connection(End::Closed)) }
+    }
+}
+
+impl Hold {
+    /// Requests that are begun could use up the budget and wait for each other, so one at a time may go beyond it.
+    async fn step(&mut self, allowance: &Allowance, client: &Client) {
+        if self.budget.is_empty() {
+            self.budget.push(allowance.frame(STEP_BYTES).await);
+            self.since = Some(client.note_large_request());
+        } else if self.beyond_budget.is_none() {
+            tokio::select! {
+                biased;
+                held = allowance.frame_beyond_part(STEP_BYTES) => self.budget.push(held),
+                leave = client.budget.beyond() => self.beyond_budget = Some(leave),
+            }
+        }
+    }
+}
+
+fn late(how: &str) -> Ended {
+    Ended::Connection(End::Failed(format!("a request {how}")))
+}

@@ -1,0 +1,103 @@
+//! The Redis listener: translates the commands of Redis Streams into calls on [`Rooms`]. Owns connections, one task
+//! each. Keeps no entry, group or pending message itself, never names another door, never reaches below its rooms.
+#![forbid(unsafe_code)]
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use node_core::DoorContext;
+use node_core::access::Access;
+use node_core::base::Base;
+use node_core::cluster::Cluster;
+use node_core::config;
+use node_core::listening::{Budget, Listening};
+use node_core::metrics::ListenerLabel;
+use node_core::queues::Queues;
+use node_core::seams::{Listener, Stop};
+use node_core::tasks::Task;
+use tokio::sync::Semaphore;
+
+mod client;
+mod commands;
+mod connection;
+mod entry;
+mod failure;
+mod input;
+mod outbox;
+mod pipeline;
+mod stats;
+mod transactions;
+mod words;
+
+/// The metric label of this listener.
+const LISTENER: ListenerLabel = ListenerLabel { listener: "redis" };
+/// The release of Redis whose commands for streams are served. Clients choose their commands by it.
+const REDIS_VERSION: &str = "7.4.0";
+/// The default of `stream-node-max-entries`.
+const BLOCK_ENTRIES: u64 = 100;
+
+/// The rooms that Redis clients may use.
+#[derive(Clone)]
+pub struct Rooms {
+    pub access: Access,
+    pub queues: Queues,
+    pub cluster: Cluster,
+}
+
+/// This protocol's entry of [`node_core::Doors`].
+pub fn door(context: DoorContext) -> Task {
+    let DoorContext { rooms, extras, budget, listener, stop } = context;
+    let rooms = Rooms { access: rooms.access, queues: rooms.queues, cluster: rooms.cluster };
+    Box::pin(serve(rooms, extras.redis, budget, listener, stop))
+}
+
+/// Serves Redis clients on `listener` until `stop`; returns once every connection is closed.
+pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let steps = rooms.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
+    let shared = Arc::new(Shared {
+        rooms,
+        config,
+        budget,
+        last_client: AtomicU64::new(0),
+        block_entries: AtomicU64::new(BLOCK_ENTRIES),
+        stats: stats::Stats::default(),
+        running: transactions::Running::default(),
+        transaction_steps: Arc::new(Semaphore::new(steps)),
+        large_replies: Arc::new(Semaphore::new(outbox::LARGE_REPLIES_MAX)),
+    });
+    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
+    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    listening.serve_or_refuse(stop.clone(), connection, refusal).await;
+}
+
+/// What all connections of a node share.
+pub struct Shared {
+    rooms: Rooms,
+    config: config::Redis,
+    budget: Budget,
+    last_client: AtomicU64,
+    /// A trim with `~` takes whole blocks of so many entries.
+    block_entries: AtomicU64,
+    stats: stats::Stats,
+    running: transactions::Running,
+    /// The steps of the budget that transactions may still take.
+    transaction_steps: Arc<Semaphore>,
+    /// The permits for large replies that the budget does not cover yet.
+    large_replies: Arc<Semaphore>,
+}
+
+impl Shared {
+    fn block_entries(&self) -> u64 {
+        self.block_entries.load(Ordering::Relaxed)
+    }
+}
+
+impl Deref for Shared {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.rooms.cluster
+    }
+}

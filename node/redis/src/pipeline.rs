@@ -1,0 +1,268 @@
+//! Runs the commands of a connection, and answers them in order. XADDs and XACKs in a row run together, so that they
+//! share commits; any other command waits for all before it. Invariants: the XADDs of one key are stored in their
+//! order; a change whose outcome is unknown ends the connection, since clients take an error for final.
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use model::GroupId;
+use node_core::access::Write;
+use node_core::metrics::ApiLabel;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use wire::resp::{Command, Keys, Kind, Reply, Verb};
+
+use super::LISTENER;
+use super::client::Client;
+use super::commands::{self, append};
+use super::failure::{End, Failure, Result};
+use super::input::{Ended, Hold, Next, Received};
+use super::outbox::bytes_of;
+use super::transactions::{Queued, Transaction};
+use super::words::Words;
+
+/// The most commands that run together; the budget bounds their bytes.
+const RUNNING_MAX: usize = 1_024;
+/// The largest XREAD or XREADGROUP, enough for 2,000 keys.
+const READ_BYTES_MAX: usize = 256 << 10;
+
+/// `Err` ends the connection.
+type Flow = std::result::Result<(), End>;
+
+struct Job {
+    command: &'static Command,
+    words: Vec<Bytes>,
+    began: Instant,
+    may_block: bool,
+    _hold: Hold,
+}
+
+impl Job {
+    fn new(command: &'static Command, words: Vec<Bytes>, hold: Hold) -> Self {
+        Self { command, words, began: Instant::now(), may_block: true, _hold: hold }
+    }
+
+    fn arguments(&self) -> Words<'_> {
+        Words(&self.words[self.command.name_words()..])
+    }
+
+    async fn run(&self, client: &Client) -> Result<Reply> {
+        client.confirm_absent(self.command.keys_in(&self.words)).await?;
+        loop {
+            match commands::run(client, self.command, self.arguments(), self.may_block).await {
+                Ok(reply) if self.command.kind == Kind::Read && client.outbox.keep(bytes_of(&reply)).is_err() => {}
+                Err(Failure::NoMemory) => {}
+                result => return result,
+            }
+            client.outbox.wait_for_permit().await;
+        }
+    }
+}
+
+pub struct Pipeline<'a> {
+    client: &'a Client,
+    running: FuturesOrdered<BoxFuture<'a, (Job, Result<Reply>)>>,
+    /// The log that the running XADDs of each key were sent to.
+    logs: BTreeMap<String, GroupId>,
+    transaction: Option<Transaction>,
+}
+
+impl<'a> Pipeline<'a> {
+    pub fn new(client: &'a Client) -> Self {
+        Self { client, running: FuturesOrdered::new(), logs: BTreeMap::new(), transaction: None }
+    }
+
+    pub async fn run(mut self, mut requests: mpsc::Receiver<Next>) -> End {
+        loop {
+            let flow = tokio::select! {
+                biased;
+                Some((job, result)) = self.running.next() => self.finish(job, result).await,
+                next = requests.recv() => match next.unwrap_or(Err(Ended::Connection(End::Closed))) {
+                    Ok(received) => self.take(received).await,
+                    Err(ended) => self.end(ended).await,
+                },
+            };
+            if let Err(end) = flow {
+                return end;
+            }
+        }
+    }
+
+    async fn end(&mut self, ended: Ended) -> Flow {
+        self.leave_running(0).await?;
+        match ended {
+            Ended::Connection(end) => Err(end),
+            Ended::Protocol(error) => {
+                self.client.put(Reply::Error(format!("ERR Protocol error: {error}"))).await;
+                Err(End::Failed(error.to_string()))
+            }
+        }
+    }
+
+    async fn take(&mut self, received: Received) -> Flow {
+        let Received { request, hold } = received;
+        let command = match Command::of(&request.words) {
+            Ok(command) => command,
+            Err(unknown) => return self.reject(Failure::err(unknown)).await,
+        };
+        if command.kind != Kind::Login
+            && let Err(failure) = self.client.admit()
+        {
+            self.client.stats.note_rejected(command.name);
+            return self.reject(failure).await;
+        }
+
+        let is_at_once = matches!(command.verb, Verb::Multi | Verb::Exec | Verb::Discard | Verb::Quit | Verb::Reset);
+        match &mut self.transaction {
+            _ if is_at_once => self.steer(Job::new(command, request.words, hold)).await,
+            // A read may block for ever, so it gives its budget back.
+            None if command.keys == Keys::Streams => {
+                if request.bytes > READ_BYTES_MAX {
+                    let text = format!("{} may have {READ_BYTES_MAX} bytes: name fewer keys", command.name);
+                    return self.reject(Failure::err(text)).await;
+                }
+                drop(hold);
+                self.begin(Job::new(command, request.words, Hold::default())).await
+            }
+            None => self.begin(Job::new(command, request.words, hold)).await,
+            Some(transaction) => {
+                drop(hold);
+                match transaction.queue(self.client, command, request).await {
+                    Ok(()) => answer(self.client, Ok(Reply::Status("QUEUED"))).await,
+                    Err(failure) => self.reject(failure).await,
+                }
+            }
+        }
+    }
+
+    /// Answers a request that does not get to run.
+    async fn reject(&mut self, failure: Failure) -> Flow {
+        self.leave_running(0).await?;
+        if let Some(transaction) = &mut self.transaction {
+            transaction.spoil();
+        }
+        answer(self.client, Err(failure)).await
+    }
+
+    /// Runs a command that begins or ends a transaction, or the connection.
+    async fn steer(&mut self, job: Job) -> Flow {
+        self.leave_running(0).await?;
+        let result = match (job.command.verb, self.transaction.take()) {
+            (Verb::Multi, begun) => {
+                let result =
+                    begun.as_ref().map_or(Ok(Reply::OK), |_| Err(Failure::err("MULTI calls can not be nested")));
+                self.transaction = begun.or_else(|| Some(Transaction::default()));
+                result
+            }
+            (Verb::Exec, Some(transaction)) => self.execute(transaction).await,
+            (Verb::Discard, Some(_)) => Ok(Reply::OK),
+            _ => job.run(self.client).await,
+        };
+        conclude(self.client, &job, result).await?;
+        if job.command.verb == Verb::Quit { Err(End::Closed) } else { Ok(()) }
+    }
+
+    async fn execute(&mut self, mut transaction: Transaction) -> Result<Reply> {
+        if transaction.is_spoiled {
+            return Err(Failure::Refused("EXECABORT Transaction discarded because of previous errors.".to_owned()));
+        }
+        let client = self.client;
+        let _listed = client.running.list(&transaction.commands);
+        client.put(Reply::ArrayOf(transaction.commands.len())).await;
+        for Queued { command, words } in std::mem::take(&mut transaction.commands) {
+            let job = Job { may_block: false, ..Job::new(command, words, Hold::default()) };
+            self.begin(job).await.map_err(Failure::End)?;
+        }
+        self.leave_running(0).await.map_err(Failure::End)?;
+        Ok(commands::SENT)
+    }
+
+    async fn begin(&mut self, job: Job) -> Flow {
+        self.leave_running(RUNNING_MAX - 1).await?;
+        let client = self.client;
+        // What waits in `running` is not always polled, so it must hold no lock, as the check for an absent key does.
+        if job.command.verb == Verb::XAck && !client.lacks(&job.words[1]) {
+            self.running.push_back(Box::pin(async move {
+                let result = commands::run(client, job.command, job.arguments(), false).await;
+                (job, result)
+            }));
+        } else if let Some(appended) = self.append(&job) {
+            self.running.push_back(Box::pin(async move { (job, appended.await) }));
+        } else {
+            self.leave_running(0).await?;
+            conclude(client, &job, job.run(client).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends an XADD on its way, unless it must run alone: to create its key, to follow XADDs that went to an earlier
+    /// stream of that key, or to be refused.
+    fn append(&mut self, job: &Job) -> Option<BoxFuture<'a, Result<Reply>>> {
+        let add = (job.command.verb == Verb::XAdd).then(|| append::Add::parse(job.arguments()))?.ok()?;
+        let stream = self.client.stream(Write, add.key).ok()?;
+        if self.running.is_empty() {
+            self.logs.clear();
+        }
+        if *self.logs.entry(add.key.to_owned()).or_insert(stream.group()) != stream.group() {
+            return None;
+        }
+        add.begin(self.client, &stream).ok()
+    }
+
+    /// Answers the running commands until at most `count` are left.
+    async fn leave_running(&mut self, count: usize) -> Flow {
+        while self.running.len() > count
+            && let Some((job, result)) = self.running.next().await
+        {
+            self.finish(job, result).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(&mut self, job: Job, mut result: Result<Reply>) -> Flow {
+        // The stream was deleted under the XADD, which looks its key up again.
+        if job.command.verb == Verb::XAdd && result == Err(Failure::NoKey) {
+            result = job.run(self.client).await;
+        }
+        conclude(self.client, &job, result).await
+    }
+}
+
+/// Counts a command that has run, and answers it.
+async fn conclude(client: &Client, job: &Job, result: Result<Reply>) -> Flow {
+    let result = match result {
+        Err(absent @ (Failure::NoKey | Failure::NoGroup)) => {
+            commands::absent(job.command.verb, job.arguments(), &absent)
+        }
+        Err(Failure::Unavailable(why)) if job.command.kind == Kind::Read => {
+            Err(Failure::Refused(format!("TRYAGAIN {why}")))
+        }
+        other => other,
+    };
+
+    let took = job.began.elapsed();
+    let has_failed = result.as_ref().is_err_and(|failure| *failure != Failure::End(End::Closed));
+    client.stats.note_call(job.command.name, took, has_failed);
+    let label = ApiLabel { protocol: LISTENER.listener, api: job.command.name.into() };
+    client.metrics().requests.get_or_create(&label).observe(took.as_secs_f64());
+    if has_failed {
+        client.metrics().request_errors.get_or_create(&label).inc();
+    }
+    answer(client, result).await
+}
+
+async fn answer(client: &Client, result: Result<Reply>) -> Flow {
+    let reply = match result {
+        Ok(reply) => reply,
+        Err(Failure::Refused(text)) => Reply::Error(text),
+        Err(Failure::NoKey | Failure::NoGroup) => Reply::Error("ERR no such key".to_owned()),
+        Err(Failure::NoMemory) => Reply::Error("TRYAGAIN this node has no memory for the reply".to_owned()),
+        Err(Failure::Unavailable(why)) => return Err(End::Failed(why)),
+        Err(Failure::End(end)) => return Err(end),
+    };
+    client.put(reply).await;
+    client.outbox.release();
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! MULTI and EXEC: the commands that wait for EXEC, and the transactions that run on this node.
+//! A transaction runs its commands in order and is not atomic. Only the blocked readers of this node wait for its end.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use node_core::listening::Taken;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::timeout;
+use wire::resp::{Command, Request};
+
+use super::Shared;
+use super::failure::{Failure, Result};
+use super::input::STEP_BYTES;
+
+/// A transaction may hold 1/`PART` of the budget, and `FREE_BYTES` besides.
+const PART: usize = 8;
+/// All together may hold 1/`PART_OF_ALL`, which leaves large requests half of their share.
+pub const PART_OF_ALL: usize = 4;
+const FREE_BYTES: usize = 16 << 10;
+/// How long a command waits for memory: other transactions may hold theirs for ever.
+const MEMORY_WITHIN: Duration = Duration::from_secs(10);
+/// How long a woken reader waits for a transaction, whose client may be slow.
+const READER_WAITS: Duration = Duration::from_secs(1);
+
+pub struct Queued {
+    pub command: &'static Command,
+    pub words: Vec<Bytes>,
+}
+
+#[derive(Default)]
+pub struct Transaction {
+    pub commands: Vec<Queued>,
+    /// A command was refused, so none will run.
+    pub is_spoiled: bool,
+    bytes: usize,
+    budget: Vec<(OwnedSemaphorePermit, Taken)>,
+}
+
+impl Transaction {
+    pub async fn queue(&mut self, shared: &Shared, command: &'static Command, request: Request) -> Result<()> {
+        if self.is_spoiled {
+            return Ok(());
+        }
+        let bytes_max = shared.config().limits.request_memory_bytes / PART;
+        self.bytes += request.bytes + size_of::<Queued>();
+        if self.bytes > bytes_max {
+            return Err(Failure::err(format!("a transaction may have {bytes_max} bytes: send fewer commands at once")));
+        }
+
+        while self.bytes > FREE_BYTES + self.budget.len() * STEP_BYTES {
+            let step = async {
+                let leave = shared.transaction_steps.clone().acquire_owned().await.ok()?;
+                Some((leave, shared.budget.frame(STEP_BYTES).await))
+            };
+            let full = || Failure::Refused("OOM other clients hold this node's memory for transactions".to_owned());
+            self.budget.push(timeout(MEMORY_WITHIN, step).await.ok().flatten().ok_or_else(full)?);
+        }
+        // A slice would keep its whole read buffer.
+        let words = request.words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
+        self.commands.push(Queued { command, words });
+        Ok(())
+    }
+
+    pub fn spoil(&mut self) {
+        *self = Self { is_spoiled: true, ..Self::default() };
+    }
+}
+
+/// The keys of each running transaction.
+#[derive(Default)]
+pub struct Running {
+    last: AtomicU64,
+    keys: watch::Sender<BTreeMap<u64, BTreeSet<Bytes>>>,
+}
+
+/// Lists its transaction as running.
+pub struct Listed<'a> {
+    running: &'a Running,
+    number: u64,
+}
+
+impl Running {
+    pub fn list(&self, commands: &[Queued]) -> Listed<'_> {
+        let number = self.last.fetch_add(1, Ordering::Relaxed);
+        let keys = commands.iter().flat_map(|queued| queued.command.keys_in(&queued.words)).cloned().collect();
+        self.keys.send_modify(|all| drop(all.insert(number, keys)));
+        Listed { running: self, number }
+    }
+
+    /// Waits for the transactions that run on any of these keys now, but for no later one.
+    pub async fn ended(&self, keys: &[&str]) {
+        let mut watched = self.keys.subscribe();
+        let concerns = |theirs: &BTreeSet<Bytes>| keys.iter().any(|key| theirs.contains(key.as_bytes()));
+        let awaited: Vec<u64> =
+            watched.borrow().iter().filter(|(_, theirs)| concerns(theirs)).map(|(number, _)| *number).collect();
+        let ended = watched.wait_for(|all| !awaited.iter().any(|number| all.contains_key(number)));
+        drop(timeout(READER_WAITS, ended).await);
+    }
+}
+
+impl Drop for Listed<'_> {
+    fn drop(&mut self) {
+        self.running.keys.send_modify(|all| drop(all.remove(&self.number)));
+    }
+}
