@@ -42,10 +42,14 @@
 #![forbid(unsafe_code)]
 
 pub mod amqp;
+#[cfg(feature = "kafka")]
 mod bound;
 mod codes;
+#[cfg(feature = "kafka")]
 pub mod compression;
+#[cfg(feature = "kafka")]
 mod error;
+#[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod nats;
 pub mod resp;
@@ -54,4 +58,5 @@ pub mod sasl;
 mod testing;
 pub mod tls;
 
+#[cfg(feature = "kafka")]
 pub use error::{Error, Result};

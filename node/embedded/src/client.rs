@@ -26,7 +26,7 @@ pub struct Client {
     pub clock: fn() -> SystemTime,
     /// The names of the queues that were declared.
     pub queues: Mutex<BTreeSet<Arc<str>>>,
-    #[cfg(feature = "disk")]
+    #[cfg(feature = "lean")]
     pub host: Option<crate::host::Host>,
 }
 
@@ -39,7 +39,7 @@ impl Client {
             metrics: Metrics::default(),
             clock: SystemTime::now,
             queues: Mutex::default(),
-            #[cfg(feature = "disk")]
+            #[cfg(feature = "lean")]
             host: None,
         }
     }

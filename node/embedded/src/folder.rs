@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
 use std::sync::Arc;
 
-use node::config::load::{Loaded, Source, Sources, load};
-use node::config::settings::Settings;
-use node::rooms::Rooms;
-use node::seams::{Rocks, Seams};
+use node_core::config::load::{Loaded, Source, Sources, load};
+use node_core::config::settings::Settings;
+use node_core::rooms::Rooms;
+use node_core::seams::{Rocks, Seams};
 use wire::amqp::ShortStr;
 
 use crate::dialer::Dialer;
 use crate::error::{Error, Result};
-use crate::host::{Host, Plan};
+use crate::host::{DOORS, Host, Plan};
 use crate::link::Login;
 use crate::pipe::{self, HostNet};
 
@@ -44,6 +44,7 @@ fn settings(folder: &Path, text: &str) -> Result<Settings> {
     }
     let file = (!text.trim().is_empty()).then(|| ("settings".to_owned(), text.to_owned()));
     let loaded = load(&Sources { file, ..Sources::default() }).map_err(|error| Error::Invalid(error.to_string()))?;
+    check_listeners(&loaded)?;
     check_membership(&loaded)?;
     loaded.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
 
@@ -62,8 +63,6 @@ fn settings(folder: &Path, text: &str) -> Result<Settings> {
     ] {
         if !is_set(&loaded, key) || (key == "listeners.amqp" && is_amqp_off) {
             *bind = otherwise;
-        } else if bind.port() == 0 {
-            return Err(Error::Invalid(format!("{key}: name a port other than 0, or leave the setting out")));
         }
     }
 
@@ -81,6 +80,28 @@ fn settings(folder: &Path, text: &str) -> Result<Settings> {
 
 fn is_set(loaded: &Loaded, key: &str) -> bool {
     loaded.source(key) != Source::Default
+}
+
+/// Refuses a listener that is asked for, and that no client could reach.
+fn check_listeners(loaded: &Loaded) -> Result<()> {
+    let Settings { node: config, redis, nats, .. } = &loaded.settings;
+    for (key, bind, is_built) in [
+        ("listeners.kafka", Some(config.listeners.kafka.bind), DOORS.kafka.is_some()),
+        ("listeners.admin", Some(config.listeners.admin.bind), DOORS.admin.is_some()),
+        ("listeners.peer", Some(config.listeners.peer.bind), true),
+        ("listeners.amqp", config.listeners.amqp.bind, DOORS.amqp.is_some()),
+        ("listeners.redis", redis.bind, DOORS.redis.is_some()),
+        ("listeners.nats", nats.bind, DOORS.nats.is_some()),
+    ] {
+        let Some(bind) = bind.filter(|_| is_set(loaded, key)) else { continue };
+        if !is_built {
+            return Err(Error::Invalid(format!("{key} needs the feature `disk`, since `lean` speaks AMQP alone")));
+        }
+        if bind.port() == 0 {
+            return Err(Error::Invalid(format!("{key}: name a port other than 0, or leave the setting out")));
+        }
+    }
+    Ok(())
 }
 
 fn check_membership(loaded: &Loaded) -> Result<()> {

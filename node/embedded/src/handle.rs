@@ -26,7 +26,7 @@ impl Flotilla {
     ///
     /// # Errors
     /// `Locked`, `Folder` or `Failed`.
-    #[cfg(feature = "disk")]
+    #[cfg(feature = "lean")]
     pub async fn open(folder: impl AsRef<std::path::Path>) -> Result<Self> {
         Self::open_with(folder, "").await
     }
@@ -45,7 +45,7 @@ impl Flotilla {
     ///
     /// # Errors
     /// `Invalid` for a wrong setting, `Failed` for a port that is taken, and those of `open`.
-    #[cfg(feature = "disk")]
+    #[cfg(feature = "lean")]
     pub async fn open_with(folder: impl AsRef<std::path::Path>, settings: &str) -> Result<Self> {
         let (host, dialer) = crate::folder::open(folder.as_ref(), settings).await?;
         Ok(Self(Arc::new(Client { host: Some(host), ..Client::new(dialer) })))
@@ -122,7 +122,7 @@ impl Flotilla {
         self.0.closing.closed().await;
         let _closed_before = self.0.dialer.closed.set(());
 
-        #[cfg(feature = "disk")]
+        #[cfg(feature = "lean")]
         if let Some(host) = &self.0.host {
             return host.stop().await;
         }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use node::config::settings::Settings;
-use node::rooms::Rooms;
-use node::seams::Seams;
-use node::{Addresses, Node};
+use node_core::config::Extras;
+use node_core::config::settings::Settings;
+use node_core::rooms::Rooms;
+use node_core::seams::Seams;
+use node_core::{Addresses, Doors, Node};
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +18,11 @@ use crate::error::{Error, Result};
 /// How long a node may take to become ready, and how often it is asked.
 const READY_TIME: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
+
+#[cfg(feature = "temporary")]
+pub const DOORS: Doors = node::DOORS;
+#[cfg(not(feature = "temporary"))]
+pub const DOORS: Doors = Doors { admin: None, kafka: None, redis: None, nats: None, amqp: Some(node_amqp::door) };
 
 /// How a node has ended. Set once its store is closed.
 pub type Ended = Arc<SetOnce<Result<()>>>;
@@ -62,7 +68,7 @@ impl Host {
     }
 
     /// Stops the node in order.
-    #[cfg(feature = "disk")]
+    #[cfg(feature = "lean")]
     pub async fn stop(&self) -> Result<()> {
         if let Some(stop) = &self.stop {
             stop.send_replace(true);
@@ -82,16 +88,16 @@ impl Drop for Host {
 
 /// The node's thread.
 fn live(plan: Plan, ready: oneshot::Sender<Addresses>, stop: watch::Receiver<bool>) -> Result<()> {
-    let Settings { node: config, security, workers, .. } = plan.settings.clone();
+    let Settings { node: config, security, redis, nats, workers, .. } = plan.settings.clone();
     let data = config.data.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();
     let runtime = runtime.build().map_err(no_threads)?;
 
-    let started = runtime.block_on(Box::pin(Node::start_with(config, security, plan.seams.clone())));
+    let started = runtime.block_on(Node::start(config, Extras { security, redis, nats }, plan.seams.clone(), DOORS));
     // After these errors, the store's lock may be another node's.
     let never_opened =
-        matches!(started, Err(node::Error::Bind { .. } | node::Error::Storage(storage::Error::Locked(_))));
+        matches!(started, Err(node_core::Error::Bind { .. } | node_core::Error::Storage(storage::Error::Locked(_))));
     let ended = started.map_err(failure).and_then(|node| runtime.block_on(Box::pin(serve(node, &plan, ready, stop))));
 
     drop(runtime);
@@ -145,20 +151,20 @@ async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
 
     if !plan.cluster_settings.is_empty() {
         let set = plan.cluster_settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let change = node::cluster::SettingsChange { set, ..Default::default() };
-        let changed = rooms.cluster.change_settings(&node::access::Caller::owner(), change).await;
+        let change = node_core::cluster::SettingsChange { set, ..Default::default() };
+        let changed = rooms.cluster.change_settings(&node_core::access::Caller::owner(), change).await;
         changed.map_err(|error| Error::Failed(error.to_string()))?;
     }
     Ok(())
 }
 
-fn failure(error: node::Error) -> Error {
+fn failure(error: node_core::Error) -> Error {
     let text = error.to_string();
     match error {
-        node::Error::Storage(storage::Error::Locked(_)) => Error::Locked(text),
-        node::Error::Storage(storage::Error::Full(_) | storage::Error::Closed(_)) => Error::Failed(text),
-        node::Error::Storage(_) => Error::Folder(text),
-        node::Error::Certificate(_) => Error::Invalid(text),
+        node_core::Error::Storage(storage::Error::Locked(_)) => Error::Locked(text),
+        node_core::Error::Storage(storage::Error::Full(_) | storage::Error::Closed(_)) => Error::Failed(text),
+        node_core::Error::Storage(_) => Error::Folder(text),
+        node_core::Error::Certificate(_) => Error::Invalid(text),
         _ => Error::Failed(text),
     }
 }

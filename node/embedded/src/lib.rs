@@ -27,16 +27,16 @@ mod dialer;
 #[cfg(feature = "temporary")]
 mod encrypted;
 mod error;
-#[cfg(feature = "disk")]
+#[cfg(feature = "lean")]
 mod folder;
 mod handle;
-#[cfg(feature = "temporary")]
+#[cfg(any(feature = "lean", feature = "temporary"))]
 mod host;
 mod limits;
 mod link;
 mod message;
 mod metrics;
-#[cfg(feature = "disk")]
+#[cfg(feature = "lean")]
 mod pipe;
 mod pool;
 mod publisher;

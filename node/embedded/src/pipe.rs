@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use node::seams::{Listener, Net, Stream, TcpNet};
+use node_core::seams::{Listener, Net, Stream, TcpNet};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
@@ -96,7 +96,7 @@ impl Listener for Bound {
 /// The node's end of a pipe.
 struct Pipe(DuplexStream);
 
-impl node::seams::Io for Pipe {
+impl node_core::seams::Io for Pipe {
     fn is_in_process(&self) -> bool {
         true
     }

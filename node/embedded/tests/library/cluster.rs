@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use flotilla::{Error, Flotilla};
 use harness::Servers;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::suite;
 use crate::support::{MOMENT, PATIENCE, Pool, command, drain, numbers, run, soon};
@@ -54,6 +56,27 @@ async fn the_suite_passes_on_three_nodes_that_are_killed_in_turn() {
     pool.until_all(&soon(publishing).await.unwrap()).await;
     soon(flotilla.close()).await.unwrap();
     assert_eq!(pool.ended().await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_folder_opens_the_listeners_for_redis_and_nats() {
+    let folder = tempfile::tempdir().unwrap();
+    let redis = harness::free_ports(2);
+    let nats = redis + 1;
+    let settings = format!("[listeners]\nredis = '127.0.0.1:{redis}'\nnats = '127.0.0.1:{nats}'");
+    let flotilla = Flotilla::open_with(&folder, &settings).await.unwrap();
+
+    for (port, request, expected) in [(redis, "PING\r\n", b"+PONG"), (nats, "", b"INFO ")] {
+        let mut socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut response = [0; 5];
+        soon(socket.read_exact(&mut response)).await.unwrap();
+        assert_eq!(&response, expected);
+    }
+    flotilla.close().await.unwrap();
+
+    let unreachable = Flotilla::open_with(&folder, "listeners.nats = '127.0.0.1:0'").await;
+    assert!(matches!(&unreachable, Err(Error::Invalid(why)) if why.contains("other than 0")), "{unreachable:?}");
 }
 
 /// Follows docs/embedded.md#growing.
