@@ -8,6 +8,7 @@ mod replica;
 mod rows;
 mod security;
 mod snapshots;
+mod stream_logs;
 mod streams;
 mod topology;
 mod wire;

@@ -3,6 +3,9 @@ use model::controller::security::{
     Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Kind, Operation, Password, Presence, SaltedHash,
     ScramKeys, Secret, Security, SecurityChange, UserChange,
 };
+use model::named::Named;
+
+use super::{check, pin};
 
 fn secret(text: &str) -> Secret {
     Secret(text.to_owned())
@@ -54,4 +57,19 @@ pub(super) fn section() -> Security {
         security.apply(change).unwrap();
     }
     security
+}
+
+/// The names of variants are stored, also of those that [`changes`] does not use.
+#[test]
+fn names() {
+    check("4/security-names", |golden| {
+        pin(golden, "presences", &Named([Presence::Either, Presence::Absent, Presence::Present]));
+        pin(golden, "modes", &Named([Authorization::Open, Authorization::Watch, Authorization::Closed]));
+        for operation in Operation::ALL {
+            pin(golden, &format!("operation {}", operation.word()), &Named(*operation));
+        }
+        for kind in Kind::ALL {
+            pin(golden, &format!("kind {}", kind.word()), &Named(*kind));
+        }
+    });
 }

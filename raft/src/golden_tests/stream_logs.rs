@@ -1,0 +1,110 @@
+//! Golden logs of streams: entries, and the replies and rows that a release made of them. A partition's digest covers
+//! only its entries, so only these logs show that apply has changed.
+//! Invariant: a released log never changes. A new command gets a new log, in the folder of its level.
+
+mod appends;
+mod cursors;
+mod replay;
+
+use model::Reply;
+use model::machine::{AppendError, AppendReply};
+use model::stream::{Change, Command, IdRefusal, Refusal, Unmet};
+
+use replay::{Coverage, Script};
+
+const LOGS: &[(&str, Script)] = &[
+    ("4/log-shared-topic", appends::shared_topic),
+    ("4/log-ids", appends::ids),
+    ("4/log-duplicates", appends::duplicates),
+    ("4/log-removal", appends::removal),
+    ("4/log-limits", appends::limits),
+    ("4/log-conditions", appends::conditions),
+    ("4/log-bucket", appends::bucket),
+    ("4/log-consumers", cursors::consumers),
+    ("4/log-claims", cursors::claims),
+    ("4/log-dead-letters", cursors::dead_letters),
+    ("4/log-leases", cursors::leases),
+    ("4/log-work-queue", cursors::work_queue),
+    ("4/log-interest", cursors::interest),
+    ("4/log-cursor-count", cursors::cursor_count),
+    ("4/log-cursor-memory", cursors::cursor_memory),
+];
+
+/// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
+macro_rules! assert_covers {
+    ($values:expr, [$($pattern:pat),+ $(,)?] $(, except $missing:pat)?) => {
+        let found: Vec<&str> = $values.map(|value| match value {
+            $($pattern => stringify!($pattern),)+
+            $($missing => "",)?
+        }).collect();
+        $(assert!(found.contains(&stringify!($pattern)), "no golden log has {}", stringify!($pattern));)+
+    };
+}
+
+#[test]
+fn stored_logs_give_the_stored_replies_and_rows() {
+    let mut coverage = Coverage::default();
+    for (set, script) in LOGS {
+        replay::run(set, *script, &mut coverage);
+    }
+
+    assert_covers!(
+        coverage.commands.iter(),
+        [
+            Command::Begin,
+            Command::SetHead { .. },
+            Command::Trim { .. },
+            Command::Remove(_),
+            Command::Open { .. },
+            Command::Keep(_),
+            Command::Change(_, Change::Close),
+            Command::Change(_, Change::Configure(_)),
+            Command::Change(_, Change::Seek(_)),
+            Command::Change(_, Change::AddConsumer(_)),
+            Command::Change(_, Change::RemoveConsumer(_)),
+            Command::Change(_, Change::Take(_)),
+            Command::Change(_, Change::Claim(_)),
+            Command::Change(_, Change::Accept(_)),
+            Command::Change(_, Change::Revive(_)),
+            Command::Change(_, Change::Letters(_)),
+            Command::Change(_, Change::Settle(_)),
+            Command::Change(_, Change::Skip(_)),
+        ]
+    );
+
+    // The exceptions take a stream of `STREAM_BYTES_MAX`, which is too slow to fill here.
+    assert_covers!(coverage.replies.iter().flat_map(refusals), [
+        Refusal::NoCursor,
+        Refusal::Exists,
+        Refusal::TooManyCursors,
+        Refusal::LongName,
+        Refusal::CursorFull,
+        Refusal::LogFull,
+        Refusal::NotOwnTopic,
+        Refusal::Invalid(_),
+        Refusal::Id(IdRefusal::NotGreater),
+        Refusal::Id(IdRefusal::Exhausted),
+        Refusal::Id(IdRefusal::NotOwnTopic),
+        Refusal::Id(IdRefusal::Unmet(Unmet::Duplicate(_))),
+        Refusal::Id(IdRefusal::Unmet(Unmet::Unexpected(_))),
+        Refusal::Id(IdRefusal::Unmet(Unmet::UnexpectedOnce)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::MessagesMax)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::BytesMax)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::PerKeyMax)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::NeedsKey)),
+        Refusal::Id(IdRefusal::Unmet(Unmet::Sealed)),
+    ], except Refusal::StreamFull | Refusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(Unmet::KeysMax)));
+}
+
+fn refusals(reply: &Reply) -> Vec<Refusal> {
+    let of_append = |reply: &AppendReply| match reply {
+        AppendReply::Err(AppendError::Id(refusal)) => Some(Refusal::Id(*refusal)),
+        _ => None,
+    };
+    match reply {
+        Reply::Append(replies) => replies.iter().filter_map(of_append).collect(),
+        Reply::Stream(replies) => replies.iter().filter_map(|reply| reply.as_ref().err().copied()).collect(),
+        _ => Vec::new(),
+    }
+}

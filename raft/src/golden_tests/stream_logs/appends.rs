@@ -1,0 +1,156 @@
+//! The golden logs about records: ids, duplicates, removal, limits and conditions.
+
+use model::command::{Payload, Tag};
+use model::cursor::{self, CursorCommand, DeadLetterMeta, MessageMeta, Once, ackset};
+use model::named::Named;
+use model::stream::{Command, Condition, Discard, Head, Id, Keeping, KeyEnd, Replaces, WantedId};
+use storage::codec;
+
+use super::replay::Log;
+use crate::golden_tests::cursors::PLACE;
+
+fn with_id(id: WantedId) -> MessageMeta {
+    MessageMeta { id: Some(id), ..MessageMeta::default() }
+}
+
+fn only_if(condition: Condition) -> MessageMeta {
+    with_id(WantedId::NextIf(condition))
+}
+
+fn put(key: u128) -> MessageMeta {
+    roll_up(key, Replaces::Nothing)
+}
+
+fn roll_up(key: u128, replaces: Replaces) -> MessageMeta {
+    only_if(Condition { key: Some(key), replaces, ..Condition::default() })
+}
+
+fn swap(key: u128, next: i64, checked: i64) -> MessageMeta {
+    only_if(Condition { key: Some(key), of_key: Some(KeyEnd { next, checked }), ..Condition::default() })
+}
+
+fn set_last_id(last: Id, checked: i64) -> Command {
+    Command::SetHead { head: Head { last, last_removed: Id { ms: 5, seq: 1 }, added_before: 40 }, checked }
+}
+
+/// A queue's log numbers its records, and refuses what only a stream with a topic of its own takes.
+pub(super) fn shared_topic(log: &mut Log<'_>) {
+    let open = cursor::Batch(vec![CursorCommand::Open { cursor: 0, config: ackset::Config::default() }]);
+    log.apply(Payload::command(Tag::CursorBatch, log.now_ms, codec::encode(&open)));
+    log.produce(2);
+    log.publish([WantedId::Next, WantedId::InMs(7), WantedId::Exactly(Id::MAX)].map(with_id));
+    log.commands([Command::Trim { before: 1 }, Command::Remove(log.positions(&[0])), set_last_id(Id::MAX, 3)]);
+
+    log.commands([Command::Begin, Command::Trim { before: 1 }]);
+    log.publish([with_id(WantedId::Next)]);
+}
+
+pub(super) fn ids(log: &mut Log<'_>) {
+    log.commands([Command::Begin]);
+    log.publish([with_id(WantedId::Next); 2]);
+    log.now_ms += 10;
+    log.produce(3);
+
+    // The next leader's clock is behind.
+    log.now_ms -= 5;
+    log.change_leader();
+    log.commands([Command::Begin]);
+    log.publish([with_id(WantedId::Next)]);
+    log.now_ms += 20;
+    log.publish([with_id(WantedId::Next)]);
+
+    let ms = log.now_ms as u64 + 9_000;
+    log.publish([WantedId::Exactly(log.id(6)), WantedId::InMs(ms), WantedId::InMs(ms), WantedId::Next].map(with_id));
+    log.publish([WantedId::Exactly(Id { ms, seq: u64::MAX }), WantedId::InMs(ms), WantedId::Next].map(with_id));
+
+    // The last id goes back only if the proposer has seen every record.
+    let earlier = Id { ms: ms + 5, seq: 0 };
+    log.commands([set_last_id(Id::MAX, 0), set_last_id(earlier, 11), set_last_id(earlier, 12)]);
+    log.publish([WantedId::Next, WantedId::Exactly(Id::MAX), WantedId::Next].map(with_id));
+    log.commands([Command::Trim { before: 11 }]);
+}
+
+pub(super) fn duplicates(log: &mut Log<'_>) {
+    log.commands([Command::Begin]);
+    let until = log.now_ms + 1_000;
+    let first = MessageMeta { once: Some(Once { until, key: 7 }), ..with_id(WantedId::Next) };
+    log.publish([first, first]);
+
+    log.now_ms = until - 1;
+    log.publish([first, MessageMeta { id: None, ..first }, MessageMeta { id: put(1).id, ..first }]);
+    log.now_ms = until;
+    log.publish([8, 7].map(|key| MessageMeta { once: Some(Once { until: until + 1_000, key }), ..first }));
+
+    // Dead letters arrive twice, and out of order.
+    let letters = [1, 1, 3, 2].map(|number| Some(DeadLetterMeta { source: PLACE, number, lowest: 1 }));
+    log.publish(letters.map(|letter| MessageMeta { letter, ..MessageMeta::default() }));
+}
+
+pub(super) fn removal(log: &mut Log<'_>) {
+    log.commands([Command::Begin]);
+    log.produce(10);
+    log.commands([Command::Remove(log.positions(&[1, 4, 7])), Command::Remove(log.positions(&[4]))]);
+    log.commands([Command::Remove(log.positions(&[0]))]);
+    log.commands([5, 5, -1, 11].map(|before| Command::Trim { before }));
+
+    // Retention moves the log start onto a removed record.
+    log.apply(Payload::log_start(log.now_ms, 7));
+    log.commands([Command::Trim { before: 10 }]);
+}
+
+/// A published record counts 30 bytes.
+pub(super) fn limits(log: &mut Log<'_>) {
+    let record = with_id(WantedId::Next);
+    for discard in [Discard::Old, Discard::New] {
+        log.set_limits(Keeping { messages: Some(3), discard, ..Keeping::default() });
+        log.publish([record; 4]);
+        log.set_limits(Keeping { bytes: Some(120), discard, ..Keeping::default() });
+        log.publish([record; 2]);
+        log.produce(6);
+        log.set_limits(Keeping { bytes: Some(89), discard, ..Keeping::default() });
+    }
+
+    // Apply removes nothing by age, nor by limits of an older version.
+    log.set_limits(Keeping { age_ms: Some(100), window_ms: 100, ..Keeping::default() });
+    log.now_ms += 1_000;
+    log.commands([Command::Keep(Named(Keeping { version: 2, messages: Some(1), ..Keeping::default() }))]);
+
+    // The records of a long stream share their blocks of sizes.
+    log.produce(1_000);
+    log.publish([record; 6]);
+    log.set_limits(Keeping { bytes: Some(130), ..Keeping::default() });
+
+    log.set_limits(Keeping { is_sealed: true, ..Keeping::default() });
+    log.publish([record]);
+    let next = log.partition().extent().next;
+    log.commands([Command::Trim { before: next }, Command::Remove(log.positions(&[next - 1]))]);
+}
+
+pub(super) fn conditions(log: &mut Log<'_>) {
+    log.set_limits(Keeping::default());
+    log.produce(2);
+    log.publish([swap(7, 1, 1), swap(7, 1, 2), swap(7, 1, 2)]);
+    log.publish([only_if(Condition { next: Some(3), ..Condition::default() }); 2]);
+    log.publish([swap(7, 3, 3), swap(8, 0, 4)]);
+
+    log.publish([MessageMeta { once: Some(Once { until: log.now_ms + 1_000, key: 5 }), ..put(7) }]);
+    log.publish([6, 5, 5].map(|key| only_if(Condition { once: Some(key), ..Condition::default() })));
+}
+
+pub(super) fn bucket(log: &mut Log<'_>) {
+    let bucket = Keeping { per_key: Some(2), discard: Discard::New, is_indexed: true, ..Keeping::default() };
+    log.set_limits(bucket);
+    log.publish([7, 8, 7, 7, 8, 7].map(put));
+    log.produce(1);
+    log.publish([swap(9, 0, 0), swap(9, 0, 0), swap(9, 7, 0)]);
+    log.publish([roll_up(8, Replaces::Key)]);
+
+    // A full bucket takes a record that replaces another.
+    log.set_limits(Keeping { per_key: Some(1), messages: Some(3), bytes: Some(90), ..bucket });
+    log.publish([put(7), put(10)]);
+    log.commands([Command::Remove(log.positions(&[8]))]);
+
+    log.set_limits(Keeping { per_key: Some(1), discard: Discard::NewPerKey, ..bucket });
+    log.publish([put(7), roll_up(7, Replaces::Key), swap(8, 0, 0)]);
+    log.publish([roll_up(10, Replaces::All)]);
+}

@@ -1,0 +1,229 @@
+//! The golden logs about named cursors: consumers, claims, dead letters, leases, retention policies and bounds.
+
+use model::cursor::ackset::{self, CursorId, Ranges};
+use model::named::Named;
+use model::stream::{
+    Change, Claim, Command, Count, CursorRef, Id, Keeping, Leases, OrderedBy, Receipt, Rules, Start, Take, Terms,
+    Until, Verdict, When,
+};
+
+use super::replay::Log;
+use crate::golden_tests::cursors::PLACE;
+
+const BEGINNING: Start = Start { offset: 0, after: Id::ZERO, read: None };
+
+impl Log<'_> {
+    fn open(&mut self, name: &str, rules: Rules) -> CursorRef {
+        self.commands([open(name, 1, rules)]);
+        self.partition().stream().cursor(name).expect("the cursor is open").0
+    }
+
+    fn change(&mut self, cursor: CursorRef, changes: impl IntoIterator<Item = Change>) {
+        self.commands(changes.into_iter().map(|change| Command::Change(cursor, change)));
+    }
+
+    fn plan(&self, consumer: &str, offsets: &[i64]) -> Take {
+        let messages = self.positions(offsets);
+        Take { consumer: consumer.to_owned(), token: self.index, skipped: Ranges::default(), messages }
+    }
+
+    fn take(&mut self, cursor: CursorRef, consumer: &str, offsets: &[i64]) {
+        self.change(cursor, [Change::Take(self.plan(consumer, offsets))]);
+    }
+
+    /// Claims twice with one token, as a gateway does after a lost response.
+    fn claim(&mut self, cursor: CursorRef, consumer: &str, offsets: &[i64], terms: Terms) {
+        let claim =
+            Claim { consumer: consumer.to_owned(), token: self.index, messages: self.positions(offsets), terms };
+        self.change(cursor, [Change::Claim(claim.clone()), Change::Claim(claim)]);
+    }
+}
+
+fn open(name: &str, token: u64, rules: Rules) -> Command {
+    Command::Open { name: name.to_owned(), token, start: BEGINNING, rules: Named(rules) }
+}
+
+fn settle(offsets: &[i64], deliveries: u64, verdict: Verdict) -> Change {
+    Change::Settle(offsets.iter().map(|&offset| Receipt { offset, deliveries, verdict }).collect())
+}
+
+fn short_leases() -> Leases {
+    Leases { times_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() }
+}
+
+fn leased(delivery_limit: u32, leases: Leases) -> Rules {
+    Rules { delivery_limit: Some(delivery_limit), leases: Some(Box::new(leases)), ..Rules::default() }
+}
+
+pub(super) fn consumers(log: &mut Log<'_>) {
+    log.commands([Command::Begin]);
+    log.produce(12);
+    let cursor = log.open("workers", Rules::default());
+    log.commands([1, 2].map(|token| open("workers", token, Rules::default())));
+    log.change(cursor, ["ann", "ann"].map(|name| Change::AddConsumer(name.to_owned())));
+
+    // The next leader plans other messages for a repeated take.
+    let token = log.index;
+    log.take(cursor, "ann", &[0, 1]);
+    log.now_ms += 10;
+    log.change_leader();
+    log.change(cursor, [Change::Take(Take { token, ..log.plan("ann", &[2, 3]) })]);
+
+    // A stale plan names a pending message, a removed one, and one out of order.
+    log.commands([Command::Remove(log.positions(&[3, 10]))]);
+    let stale = Take { skipped: Ranges::of([(2, 3)]), ..log.plan("bob", &[1, 3, 5, 4]) };
+    log.change(cursor, [Change::Take(stale)]);
+    log.change(cursor, [Change::Accept(vec![log.id(0), log.id(0), log.id(9)])]);
+    log.change(cursor, ["bob", "bob"].map(|name| Change::RemoveConsumer(name.to_owned())));
+
+    let back = Start { offset: 1, after: log.id(0), read: Some(1) };
+    log.change(cursor, [Change::Seek(back), Change::Seek(Start { offset: 99, ..back })]);
+    log.take(cursor, "cy", &[1, 2]);
+    log.change(cursor, [Ranges::of([(4, 6)]), Ranges::of([(50, 60)])].map(Change::Skip));
+    let ordered = Rules { ordered_by: Some(OrderedBy::Key), pins: true, ..Rules::default() };
+    log.change(cursor, [Change::Configure(Named(ordered))]);
+    log.commands([Command::Trim { before: 8 }]);
+    log.take(cursor, "cy", &[7, 8, 9, 11]);
+
+    // A late command does not reach the next cursor of the same name and number.
+    log.change(cursor, [Change::Close, Change::Close]);
+    let start = Start { offset: 9, after: log.id(8), read: Some(9) };
+    log.commands([Command::Open { name: "workers".to_owned(), token: 2, start, rules: Named::default() }]);
+    log.change(cursor, [Change::Close]);
+}
+
+pub(super) fn claims(log: &mut Log<'_>) {
+    log.commands([Command::Begin]);
+    log.produce(6);
+    let cursor = log.open("workers", Rules::default());
+    log.take(cursor, "ann", &[0, 1, 2, 3]);
+
+    let any = Terms::default();
+    log.now_ms += 100;
+    log.claim(cursor, "bob", &[0], Terms { min_idle_ms: 101, ..any });
+    log.claim(cursor, "bob", &[0, 4], Terms { min_idle_ms: 100, ..any });
+    log.claim(cursor, "cy", &[0], Terms { delivered: When::MsAgo(30), count: Count::Keep, ..any });
+    log.claim(cursor, "cy", &[1], Terms { delivered: When::At(5), count: Count::Set(7), ..any });
+    log.claim(cursor, "cy", &[4], Terms { delivered: When::At(i64::MAX), force: true, ..any });
+
+    log.commands([Command::Remove(log.positions(&[2, 5]))]);
+    log.now_ms += 100;
+    log.claim(cursor, "ann", &[1, 2, 3], Terms { own_only: true, ..any });
+    log.claim(cursor, "bob", &[2, 5], Terms { force: true, ..any });
+}
+
+pub(super) fn dead_letters(log: &mut Log<'_>) {
+    log.produce(5);
+    let rules = Rules { delivery_limit: Some(1), dead_letter_topic: Some("dead".to_owned()), ..Rules::default() };
+    let cursor = log.open("workers", rules);
+    log.take(cursor, "ann", &[0, 1, 2, 3, 4]);
+    log.claim(cursor, "bob", &[0, 1, 2, 3], Terms::default());
+    log.change(cursor, [Change::Revive(9), Change::Letters(ackset::Command::Seek { to: 0 })]);
+
+    let other = CursorId { queue: 0, ..PLACE };
+    let resolve = |offset, targets| Change::Letters(ackset::Command::Resolve { offset, targets });
+    log.change(cursor, [resolve(0, vec![PLACE]), resolve(0, vec![other]), resolve(4, vec![PLACE])]);
+    log.change(cursor, [resolve(1, vec![other]), resolve(2, Vec::new())]);
+
+    let number = log.partition().stream().cursor_at(cursor).unwrap().set().sendings(PLACE).next().unwrap().number;
+    let sent = |through| Change::Letters(ackset::Command::Sent { target: PLACE, through });
+    log.change(cursor, [number, number, number + 1].map(sent));
+    log.change(cursor, [Change::Letters(ackset::Command::ForgetTarget(other))]);
+
+    log.change(cursor, [Change::Revive(1)]);
+    log.take(cursor, "bob", &[0, 1]);
+    log.change(cursor, [Change::Seek(BEGINNING)]);
+    log.change(cursor, [Change::Configure(Named::default())]);
+}
+
+pub(super) fn leases(log: &mut Log<'_>) {
+    log.set_limits(Keeping::default());
+    log.produce(10);
+    let cursor = log.open("workers", leased(2, short_leases()));
+    log.take(cursor, "ann", &[0, 1, 2, 3, 4, 5, 6]);
+    log.change(cursor, [settle(&[1, 1, 9], 1, Verdict::Accept), settle(&[2], 1, Verdict::Reject)]);
+
+    log.now_ms += 99;
+    log.change(cursor, [settle(&[3], 1, Verdict::Renew), settle(&[4], 1, Verdict::Release { delay_ms: 2 })]);
+    log.take(cursor, "bob", &[0]);
+    log.now_ms += 1;
+    log.take(cursor, "bob", &[0, 3, 4, 5]);
+
+    // Late verdicts on the first delivery.
+    log.change(cursor, [settle(&[0], 1, Verdict::Release { delay_ms: 0 }), settle(&[5], 1, Verdict::Accept)]);
+
+    log.now_ms += 499;
+    log.change(cursor, [settle(&[0], 2, Verdict::Retire)]);
+    log.now_ms += 1;
+    log.take(cursor, "bob", &[0]);
+    log.commands([Command::Remove(log.positions(&[6]))]);
+    log.change(cursor, [settle(&[0], 2, Verdict::Retire), settle(&[4, 6], 1, Verdict::Retire)]);
+
+    let cumulative = Leases { is_cumulative: true, subjects: vec!["orders.>".to_owned()], ..short_leases() };
+    log.change(cursor, [Change::Configure(Named(leased(2, cumulative)))]);
+    log.change(cursor, [Change::Take(Take { skipped: Ranges::of([(3, 4)]), ..log.plan("bob", &[7, 8, 9]) })]);
+    log.change(cursor, [settle(&[8], 1, Verdict::Accept)]);
+}
+
+pub(super) fn work_queue(log: &mut Log<'_>) {
+    settle_under(log, Until::Accepted);
+}
+
+pub(super) fn interest(log: &mut Log<'_>) {
+    settle_under(log, Until::Unwanted);
+}
+
+/// Two cursors end messages in every way, in a stream that removes settled records.
+fn settle_under(log: &mut Log<'_>, until: Until) {
+    log.set_limits(Keeping { until, ..Keeping::default() });
+    let workers = log.open("workers", leased(1, short_leases()));
+    let viewers = log.open("viewers", Rules::default());
+    log.produce(8);
+    log.take(viewers, "ann", &[0, 1, 2, 3, 4]);
+    log.change(viewers, [Change::Accept(vec![log.id(0), log.id(1), log.id(3)])]);
+
+    log.change(workers, [Change::Skip(Ranges::of([(1, 2)]))]);
+    log.take(workers, "bob", &[0, 2, 3, 4, 5]);
+    log.change(workers, [settle(&[0], 1, Verdict::Accept), settle(&[2], 1, Verdict::Reject)]);
+    log.now_ms += 100;
+    log.change(workers, [settle(&[3, 4], 1, Verdict::Retire)]);
+    log.change(workers, [settle(&[3], 1, Verdict::Accept)]);
+
+    // A dead letter needs its record.
+    let rules = Rules { dead_letter_topic: Some("dead".to_owned()), ..leased(1, short_leases()) };
+    log.change(workers, [Change::Configure(Named(rules)), settle(&[5], 1, Verdict::Reject)]);
+
+    log.change(viewers, [Change::RemoveConsumer("ann".to_owned())]);
+    log.change(viewers, [Change::Seek(Start { offset: 7, ..BEGINNING })]);
+    log.set_limits(Keeping { until: Until::Unwanted, ..Keeping::default() });
+    log.change(workers, [Change::Close]);
+    log.change(viewers, [Change::Close]);
+    log.produce(1);
+}
+
+/// The bounds are literals, because a changed limit changes the result of apply.
+pub(super) fn cursor_count(log: &mut Log<'_>) {
+    let cursor = log.open("workers", Rules::default());
+    let names = [1_024, 1_025].map(|length| "n".repeat(length));
+    log.commands(names.iter().map(|name| open(name, 1, Rules::default())));
+    log.change(cursor, names.map(Change::AddConsumer));
+    log.commands((0..1_024).map(|number| open(&format!("c{number}"), 1, Rules::default())));
+}
+
+/// Large rules nearly fill a cursor. The first refused take then shows how apply counts memory.
+pub(super) fn cursor_memory(log: &mut Log<'_>) {
+    let with_times = |count: usize| leased(2, Leases { times_ms: vec![1; count], ..short_leases() });
+    log.produce(1_000);
+    let cursor = log.open("first", with_times(825_000));
+    let takes: Vec<Take> =
+        (0..1_000_i64).map(|offset| Take { token: 100 + offset as u64, ..log.plan("ann", &[offset]) }).collect();
+    log.change(cursor, takes.into_iter().map(Change::Take));
+
+    // A full cursor still hands out due messages, and takes acknowledgements.
+    log.now_ms += 1;
+    log.take(cursor, "ann", &[0, 999]);
+    log.change(cursor, [settle(&[0, 1, 2], 1, Verdict::Accept)]);
+
+    log.open("second", with_times(825_000));
+    log.commands((0..200).map(|number| open(&format!("c{number}"), 1, Rules::default())));
+}
