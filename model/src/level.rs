@@ -13,13 +13,15 @@ pub enum Level {
     V2 = 2,
     /// The controller's annotations.
     V3 = 3,
-    /// Values with field names, and the controller's sections. Not released: new commands need this level.
+    /// Values with field names, the controller's sections, and streams.
     V4 = 4,
+    /// Not released: new commands need this level.
+    V5 = 5,
 }
 
 impl Level {
     /// The highest level that this build reads.
-    pub const NEWEST: Level = Level::V4;
+    pub const NEWEST: Level = Level::V5;
 
     /// The value of `storage.version`.
     pub const fn number(self) -> i16 {

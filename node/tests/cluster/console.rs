@@ -90,9 +90,9 @@ async fn the_rooms_know_every_key_that_a_form_offers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_on_a_node_of_the_previous_release_is_shown_as_text() {
+async fn a_record_on_a_node_of_peer_format_16_is_shown_as_text() {
     let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats::PREVIOUS);
+    world.formats.insert(3, Formats::RELEASE_0_1);
     let nodes = world.found().await;
     let rooms: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
 
