@@ -1,7 +1,8 @@
 //! The levels of `storage.version` (ADR 016), and the refusal of what needs a higher level than the cluster has.
-//! `commands` says which level each command needs, and `raft`'s gate checks that before the command is proposed.
+//! `commands` and `streams` say which level each command needs, and `raft`'s gate checks that before proposing.
 
 mod commands;
+mod streams;
 
 /// What a cluster may store. A level includes those below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

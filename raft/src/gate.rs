@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicI16, Ordering};
 
-use model::command::{Payload, Tag};
+use model::command::{Header, Payload, Tag};
 use model::level::{Level, LevelTooLow};
-use model::{controller, coordinator, cursor};
+use model::{controller, coordinator, cursor, stream};
 
 use crate::machine::decode;
 
@@ -36,12 +36,34 @@ impl Gate {
 fn needed(payload: &Payload) -> Option<Level> {
     let header = payload.header().ok()?;
     let of_entry = *header.tag.levels().get(usize::from(header.version))?;
+    Some(of_entry.max(needed_by_commands(&header, payload)?))
+}
 
-    let of_command = match header.tag {
-        Tag::Controller => decode::<controller::Command>(&header, payload).ok()?.level(),
-        Tag::Coordinator => decode::<coordinator::Command>(&header, payload).ok()?.level(),
-        Tag::CursorBatch => decode::<cursor::Batch>(&header, payload).ok()?.level(),
-        Tag::Blank | Tag::Membership | Tag::Append | Tag::LogStart | Tag::Relocate | Tag::StreamBatch => of_entry,
-    };
-    Some(of_entry.max(of_command))
+fn needed_by_commands(header: &Header, payload: &Payload) -> Option<Level> {
+    Some(match header.tag {
+        Tag::Controller => decode::<controller::Command>(header, payload).ok()?.level(),
+        Tag::Coordinator => decode::<coordinator::Command>(header, payload).ok()?.level(),
+        Tag::CursorBatch => decode::<cursor::Batch>(header, payload).ok()?.level(),
+        Tag::StreamBatch => decode::<stream::Batch>(header, payload).ok()?.level(),
+        Tag::Blank | Tag::Membership | Tag::Append | Tag::LogStart | Tag::Relocate => Level::V1,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_batch_needs_the_level_of_its_commands_and_of_its_tag() {
+        for (commands, level) in [(Vec::new(), Level::V1), (vec![stream::Command::Begin], Level::V4)] {
+            let payload = Payload::command(Tag::StreamBatch, 0, storage::codec::encode(&stream::Batch(commands)));
+            assert_eq!(needed_by_commands(&payload.header().unwrap(), &payload), Some(level));
+
+            let gate = Gate::new();
+            gate.raise(3);
+            assert_eq!(gate.check(&payload), Err(LevelTooLow { needed: Level::V4 }));
+            gate.raise(4);
+            assert_eq!(gate.check(&payload), Ok(()));
+        }
+    }
 }

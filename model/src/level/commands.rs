@@ -12,7 +12,7 @@ use crate::cursor::ackset::{self, Verdict};
 use crate::cursor::{Batch, CursorCommand};
 use crate::exchange::ExchangeKind;
 
-fn highest(levels: impl Iterator<Item = Level>) -> Level {
+pub(super) fn highest(levels: impl Iterator<Item = Level>) -> Level {
     levels.max().unwrap_or(V1)
 }
 
@@ -190,7 +190,7 @@ impl CursorCommand {
 }
 
 impl ackset::Command {
-    fn level(&self) -> Level {
+    pub(super) fn level(&self) -> Level {
         match self {
             Self::Publish { .. }
             | Self::Resolve { .. }

@@ -13,6 +13,7 @@ use model::stream::{Batch, Command, Id, Keeping, Position};
 use model::{Out, Reply, Write};
 use storage::codec;
 
+use crate::gate::Gate;
 use crate::golden_tests::{Golden, check};
 use crate::machine::Machine;
 use crate::types::log_id;
@@ -35,6 +36,8 @@ pub(super) struct Coverage {
 pub(super) struct Log<'a> {
     golden: &'a mut Golden,
     coverage: &'a mut Coverage,
+    /// Stands at the level of the log's folder.
+    gate: Gate,
     machine: Machine,
     /// The id of each record, by offset.
     ids: Vec<Id>,
@@ -47,9 +50,14 @@ pub(super) struct Log<'a> {
 
 /// Replays the log of the golden set `set`, and compares the checkpoint at its end too.
 pub(super) fn run(set: &str, script: Script, coverage: &mut Coverage) {
+    let (level, _) = set.split_once('/').expect("a set lies in the folder of its level");
+    let gate = Gate::new();
+    gate.raise(level.parse().unwrap());
+
     check(set, |golden| {
         let machine = Machine::Partition(Box::default());
-        let mut log = Log { golden, coverage, machine, ids: Vec::new(), term: 1, index: 1, now_ms: 1_700_000_000_000 };
+        let mut log =
+            Log { golden, coverage, gate, machine, ids: Vec::new(), term: 1, index: 1, now_ms: 1_700_000_000_000 };
         script(&mut log);
 
         let checkpoint = log.partition().clone().checkpoint(log.now_ms, &mut Out::default());
@@ -75,6 +83,7 @@ impl Log<'_> {
         let written: Vec<u8> = payload.parts().flat_map(|part| part.iter().copied()).collect();
         let stored = Payload::from_bytes(self.pin("entry", written.into())).unwrap();
         let leader_ts = stored.header().unwrap().leader_ts;
+        assert_eq!(self.gate.check(&stored), Ok(()), "entry {} is refused at the level of its log", self.index);
 
         let mut out = Out::default();
         let reply = self.machine.apply(log_id(self.term, self.index), leader_ts, &stored, &mut out).unwrap();

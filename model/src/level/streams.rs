@@ -1,0 +1,101 @@
+//! The storage level that each command of a stream batch needs.
+//! No match has a wildcard, and named types are taken apart field by field, so a new variant or field does not compile
+//! until it is given a level here. Invariant: the level of a released command never changes.
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+
+use super::Level::{self, V4};
+use super::commands::highest;
+use crate::named::Named;
+use crate::stream::{
+    Batch, Change, Command, Count, Discard, Keeping, Leases, OrderedBy, Rules, Terms, Until, Verdict, When,
+};
+
+impl Batch {
+    pub fn level(&self) -> Level {
+        highest(self.0.iter().map(Command::level))
+    }
+}
+
+impl Command {
+    fn level(&self) -> Level {
+        match self {
+            Self::Begin | Self::SetHead { .. } | Self::Trim { .. } | Self::Remove(_) => V4,
+            Self::Open { rules: Named(rules), .. } => rules.level(),
+            Self::Change(_, change) => change.level(),
+            Self::Keep(Named(limits)) => limits.level(),
+        }
+    }
+}
+
+impl Change {
+    fn level(&self) -> Level {
+        match self {
+            Self::Close
+            | Self::Seek(_)
+            | Self::AddConsumer(_)
+            | Self::RemoveConsumer(_)
+            | Self::Take(_)
+            | Self::Accept(_)
+            | Self::Revive(_)
+            | Self::Skip(_) => V4,
+            Self::Configure(Named(rules)) => rules.level(),
+            Self::Claim(claim) => claim.terms.level(),
+            Self::Letters(command) => command.level().max(V4),
+            Self::Settle(receipts) => highest(receipts.iter().map(|receipt| receipt.verdict.level())).max(V4),
+        }
+    }
+}
+
+impl Terms {
+    fn level(self) -> Level {
+        match (self.delivered, self.count) {
+            (When::Now | When::MsAgo(_) | When::At(_), Count::Add | Count::Keep | Count::Set(_)) => V4,
+        }
+    }
+}
+
+impl Verdict {
+    fn level(self) -> Level {
+        match self {
+            Self::Accept | Self::Reject | Self::Release { .. } | Self::Renew | Self::Retire => V4,
+        }
+    }
+}
+
+impl Rules {
+    fn level(&self) -> Level {
+        let Self { delivery_limit: _, dead_letter_topic: _, ordered_by, pins: _, leases } = self;
+        let of_order = match ordered_by {
+            None | Some(OrderedBy::Key | OrderedBy::RoutingKey | OrderedBy::Header(_)) => V4,
+        };
+        leases.as_deref().map_or(V4, Leases::level).max(of_order)
+    }
+}
+
+impl Leases {
+    fn level(&self) -> Level {
+        let Self { times_ms: _, pending_max: _, subjects: _, is_cumulative: _, expires_ms: _, pushes_to: _, note: _ } =
+            self;
+        V4
+    }
+}
+
+impl Keeping {
+    fn level(&self) -> Level {
+        let Self {
+            version: _,
+            messages: _,
+            bytes: _,
+            per_key: _,
+            age_ms: _,
+            window_ms: _,
+            discard,
+            until,
+            is_indexed: _,
+            is_sealed: _,
+        } = self;
+        match (discard, until) {
+            (Discard::Old | Discard::New | Discard::NewPerKey, Until::Limits | Until::Accepted | Until::Unwanted) => V4,
+        }
+    }
+}
