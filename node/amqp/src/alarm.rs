@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use wire::amqp::method::{Method, basic, connection};
 use wire::amqp::{Frame, Kind, ShortStr};
 
-use super::outbox::Outbox;
+use super::output::Output;
 
 /// Class and method of basic.publish.
 const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 pub struct Alarm<'a> {
-    outbox: &'a Outbox,
+    output: &'a Output,
     disks_low: &'a watch::Receiver<bool>,
     /// The client has the capability `connection.blocked`.
     is_wanted: bool,
@@ -24,8 +24,8 @@ pub struct Alarm<'a> {
 }
 
 impl<'a> Alarm<'a> {
-    pub fn new(outbox: &'a Outbox, disks_low: &'a watch::Receiver<bool>, is_wanted: bool) -> Self {
-        Self { outbox, disks_low, is_wanted, publishes: AtomicBool::new(false), is_told: AtomicBool::new(false) }
+    pub fn new(output: &'a Output, disks_low: &'a watch::Receiver<bool>, is_wanted: bool) -> Self {
+        Self { output, disks_low, is_wanted, publishes: AtomicBool::new(false), is_told: AtomicBool::new(false) }
     }
 
     /// Notes the connection's first publish, and then reports a disk alarm if one is active.
@@ -53,9 +53,9 @@ impl<'a> Alarm<'a> {
             return;
         }
         if are_low {
-            self.outbox.put_method(0, connection::Blocked { reason: ShortStr::shortened("the disk is full") });
+            self.output.put_method(0, connection::Blocked { reason: ShortStr::shortened("the disk is full") });
         } else {
-            self.outbox.put_method(0, connection::Unblocked {});
+            self.output.put_method(0, connection::Unblocked {});
         }
     }
 }

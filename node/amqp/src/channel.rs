@@ -139,15 +139,15 @@ impl Channel {
         drop(self);
         let _as_far_as_it_goes = timeout(GIVEN_BACK_WITHIN, departures.count()).await;
         match ended {
-            Ok(Over::Closed) => session.outbox.put_method(number, channel::CloseOk {}),
+            Ok(Over::Closed) => session.output.put_method(number, channel::CloseOk {}),
             Ok(Over::Left) => {}
             Err(failure) if failure.code.is_hard() => return Err(failure),
             Err(failure) => {
-                session.outbox.put_method(number, failure.channel_close());
+                session.output.put_method(number, failure.channel_close());
                 // Until close-ok arrives, every method but close is ignored.
                 while let Some(command) = commands.next(&session, false).await {
                     if let Method::Channel(channel::Method::Close(_)) = command.method {
-                        session.outbox.put_method(number, channel::CloseOk {});
+                        session.output.put_method(number, channel::CloseOk {});
                     }
                 }
             }
@@ -188,7 +188,7 @@ impl Channel {
                     }
                 }
                 sent = self.confirms.next() => self.confirm(sent),
-                event = self.consumers.next(&self.session.outbox, prefetch_left) => self.consumer_event(event)?,
+                event = self.consumers.next(&self.session.output, prefetch_left) => self.consumer_event(event)?,
                 Some(()) = changes.next() => self.check_consumers()?,
                 Some(lost) = self.losses.next() => if let Ok(why) = lost {
                     // The client is not at fault, so its other deliveries are requeued without a failure.
@@ -196,7 +196,7 @@ impl Channel {
                     return Err(failure!(PreconditionFailed, "{why}"));
                 },
                 Some(_departed) = self.departures.next() => {}
-                reply = replies::next(&mut self.replies, &self.session.outbox) => self.deliver_reply(&reply),
+                reply = replies::next(&mut self.replies, &self.session.output) => self.deliver_reply(&reply),
             }
         }
     }
@@ -253,7 +253,7 @@ impl Channel {
     }
 
     fn put(&self, method: impl Into<Method>) {
-        self.session.outbox.put_method(self.number, method);
+        self.session.output.put_method(self.number, method);
     }
 
     /// Sends the response, unless the client set `no_wait`.

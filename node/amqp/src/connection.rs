@@ -1,4 +1,4 @@
-//! One client connection: its frames go to its channels, what they put into the outbox goes to the client.
+//! One client connection: its frames go to its channels, what they put into the output goes to the client.
 //! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client
 //! hears that the connection is; what a client sent before it closed is carried out before close-ok; a connection that
 //! fails says why with connection.close, and waits a moment for the answer.
@@ -29,7 +29,7 @@ use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
 use super::handshake::{Agreed, Handshake};
 use super::input::{self, Input};
-use super::outbox::Outbox;
+use super::output::Output;
 use super::session::Session;
 use super::{LISTENER, Shared};
 
@@ -52,14 +52,14 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
 
     let (reader, mut writer) = tokio::io::split(stream);
     let mut input = Input::new(reader, HANDSHAKE);
-    let outbox = Arc::new(Outbox::default());
+    let output = Arc::new(Output::default());
     let (end, has_heard) = {
-        let mut write = Box::pin(outbox.write_all(&mut writer));
-        let live = Box::pin(live(&mut input, &outbox, &shared, &caller, local, &stop, has_place));
+        let mut write = Box::pin(output.write_all(&mut writer));
+        let live = Box::pin(live(&mut input, &output, &shared, &caller, local, &stop, has_place));
         tokio::select! {
             biased;
             end = live => {
-                outbox.close();
+                output.buffer.close();
                 let is_dead = matches!(end, End::Lost(_));
                 (end, !is_dead && matches!(timeout(CLOSE_TIMEOUT, write).await, Ok(Ok(()))))
             }
@@ -102,18 +102,18 @@ fn note_failure(shared: &Shared, peer: SocketAddr, why: &str) {
 
 async fn live(
     input: &mut Input<ReadHalf<Stream>>,
-    outbox: &Arc<Outbox>,
+    output: &Arc<Output>,
     shared: &Arc<Shared>,
     caller: &Caller,
     local: SocketAddr,
     stop: &Stop,
     has_place: bool,
 ) -> End {
-    let handshake = Handshake { input, outbox, shared, caller, has_place };
+    let handshake = Handshake { input, output, shared, caller, has_place };
     let agreed = match timeout(HANDSHAKE, handshake.run()).await {
         Ok(Ok(agreed)) => agreed,
         Ok(Err(end)) => {
-            close_handshake(&end, input, outbox).await;
+            close_handshake(&end, input, output).await;
             return end;
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
@@ -124,7 +124,7 @@ async fn live(
     let user = caller.principal.name().to_owned();
     let connected = Connected { peer: caller.address, local, user, vhost: vhost.clone(), client };
     let connection = Connection {
-        session: Arc::new(Session::new(shared.clone(), outbox.clone(), caller, vhost, cancels_notified, full_notified)),
+        session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, full_notified)),
         registered: shared.rooms.cluster.register_connection(connected),
         input,
         channels: BTreeMap::new(),
@@ -133,12 +133,12 @@ async fn live(
         memory: Memory::new(shared.budget.connection(), shared.disks_low.clone()),
     };
 
-    let alarm = Alarm::new(outbox, &shared.disks_low, blocks_notified);
+    let alarm = Alarm::new(output, &shared.disks_low, blocks_notified);
     let end = tokio::select! {
         end = connection.run(&alarm, stop) => end,
         never = alarm.follow() => match never {},
     };
-    close_handshake(&end, input, outbox).await;
+    close_handshake(&end, input, output).await;
     end
 }
 
@@ -213,7 +213,7 @@ impl Connection<'_> {
             let outcome = tokio::select! {
                 Some(ended) = self.tasks.join_next() => channel_end(ended),
                 _ = deadline_checks.tick() => self.check_deadlines(),
-                frame = next_frame(self.input, &self.session.outbox) => match frame {
+                frame = next_frame(self.input, &self.session.output) => match frame {
                     Ok(frame) => {
                         alarm.see(&frame, &self.registered);
                         self.take(frame).await
@@ -301,7 +301,7 @@ impl Connection<'_> {
             Method::Connection(connection::Method::CloseOk(_)) => Ok(()),
             // A password does not expire: there is nothing to renew.
             Method::Connection(connection::Method::UpdateSecret(_)) => {
-                self.session.outbox.put_method(0, connection::UpdateSecretOk {});
+                self.session.output.put_method(0, connection::UpdateSecretOk {});
                 Ok(())
             }
             other => Err(failure!(CommandInvalid, "{} on channel 0", other.name()).of(id).into()),
@@ -309,14 +309,14 @@ impl Connection<'_> {
     }
 }
 
-/// Reads the next frame once the outbox has room. Until then any bytes that the client sends or reads prove it alive.
+/// Reads the next frame once the output has room. Until then any bytes that the client sends or reads prove it alive.
 /// Cancel safe.
-async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, outbox: &Outbox) -> Result<Frame, input::Error> {
+async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, output: &Output) -> Result<Frame, input::Error> {
     loop {
         tokio::select! {
             biased;
-            () = outbox.room_for_answers() => return input.frame().await,
-            () = outbox.taken() => input.lives(),
+            () = output.room_for_answers() => return input.frame().await,
+            () = output.buffer.progress() => input.lives(),
             error = input.end() => return Err(error),
         }
     }
@@ -344,14 +344,14 @@ mod tests {
 
     const SILENCE_MAX: Duration = Duration::from_secs(25);
 
-    /// No frames are handled while the outbox is full, but heartbeats still count.
+    /// No frames are handled while the output is full, but heartbeats still count.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
         let (mut client, reader) = tokio::io::duplex(64);
         let mut input = Input::new(reader, SILENCE_MAX);
-        let outbox = Outbox::default();
+        let output = Output::default();
         let begun = Instant::now();
-        outbox.put_raw(&vec![0; 16 << 20]);
+        output.put_raw(&vec![0; 16 << 20]);
         let beats = async {
             let mut beat = BytesMut::new();
             frame::put_heartbeat(&mut beat);
@@ -362,7 +362,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let ended = tokio::select! {
-            ended = next_frame(&mut input, &outbox) => ended,
+            ended = next_frame(&mut input, &output) => ended,
             () = beats => unreachable!(),
         };
         assert!(matches!(ended, Err(input::Error::Silent(_))), "{ended:?}");

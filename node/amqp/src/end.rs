@@ -11,7 +11,7 @@ use wire::amqp::{Frame, Kind};
 
 use super::failure::Failure;
 use super::input::{self, Input};
-use super::outbox::Outbox;
+use super::output::Output;
 
 /// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket
 /// to close.
@@ -48,18 +48,18 @@ impl From<input::Error> for End {
 }
 
 /// Sends close-ok, or sends close and discards frames until the client answers.
-pub async fn close_handshake<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, outbox: &Outbox) {
+pub async fn close_handshake<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, output: &Output) {
     match end {
-        End::Closed => outbox.put_method(0, connection::CloseOk {}),
+        End::Closed => output.put_method(0, connection::CloseOk {}),
         End::Dropped(_) | End::Lost(_) => {}
         End::Failed(failure) => {
-            outbox.put_method(0, failure.connection_close());
+            output.put_method(0, failure.connection_close());
             let answered = async {
                 while let Ok(frame) = input.frame().await {
                     match own_method(frame) {
                         Some(connection::Method::CloseOk(_)) => return,
                         // Both sides close at once.
-                        Some(connection::Method::Close(_)) => return outbox.put_method(0, connection::CloseOk {}),
+                        Some(connection::Method::Close(_)) => return output.put_method(0, connection::CloseOk {}),
                         _ => {}
                     }
                 }

@@ -14,7 +14,7 @@ use wire::amqp::{Frame, Kind, Table, TableBuilder, Value, frame};
 use super::end::End;
 use super::failure::{Failure, failure};
 use super::input::Input;
-use super::outbox::Outbox;
+use super::output::Output;
 use super::{Shared, login};
 
 /// Channels of a connection.
@@ -56,7 +56,7 @@ pub struct Agreed {
 
 pub struct Handshake<'a, R> {
     pub input: &'a mut Input<R>,
-    pub outbox: &'a Outbox,
+    pub output: &'a Output,
     pub shared: &'a Shared,
     pub caller: &'a Caller,
     /// False above the connection limit: the client is refused after login.
@@ -68,11 +68,11 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     pub async fn run(mut self) -> Result<Agreed, End> {
         if let Err(error) = self.input.protocol_header().await {
             if matches!(error, super::input::Error::Wire(_)) {
-                self.outbox.put_raw(&frame::PROTOCOL_HEADER);
+                self.output.put_raw(&frame::PROTOCOL_HEADER);
             }
             return Err(End::Dropped(error.to_string()));
         }
-        self.outbox.put_method(0, start(login::mechanisms(&self.shared.rooms.access, self.caller)));
+        self.output.put_method(0, start(login::mechanisms(&self.shared.rooms.access, self.caller)));
         let connection::Method::StartOk(start_ok) = self.method().await? else { return Err(out_of_order("start-ok")) };
         let caller = log_in(self.shared, self.caller, &start_ok).await?;
         let capable = |name| is_capable(&start_ok.client_properties, name);
@@ -80,7 +80,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let blocks_notified = capable("connection.blocked");
         let full_notified = capable("flotilla.nack_full");
         let tune = connection::Tune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX, heartbeat: HEARTBEAT };
-        self.outbox.put_method(0, tune);
+        self.output.put_method(0, tune);
         let connection::Method::TuneOk(tune_ok) = self.method().await? else { return Err(out_of_order("tune-ok")) };
         let channel_max = self.tune(&tune_ok)?;
         let connection::Method::Open(open) = self.method().await? else { return Err(out_of_order("open")) };
@@ -96,7 +96,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         if !self.shared.rooms.queues.has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
-        self.outbox.put_method(0, connection::OpenOk {});
+        self.output.put_method(0, connection::OpenOk {});
         let mut client = self_description(&start_ok.client_properties);
         if caller.is_encrypted() {
             client.insert("tls".to_owned(), "yes".to_owned());
@@ -138,7 +138,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         // A client is dead after two silent intervals. Without heartbeats only a socket error shows that.
         let silence_max = if heartbeat.is_zero() { Duration::MAX } else { heartbeat * 2 };
         self.input.tune(frame_max as usize, silence_max);
-        self.outbox.tune(frame_max as usize, heartbeat / 2);
+        self.output.tune(frame_max as usize, heartbeat / 2);
         Ok(channel_max)
     }
 }

@@ -28,7 +28,7 @@ mod failure;
 mod handshake;
 mod input;
 mod login;
-mod outbox;
+mod output;
 mod session;
 
 /// The metric label of this listener.

@@ -1,4 +1,4 @@
-//! What the channels of one connection share: user, outbox and exclusive queues.
+//! What the channels of one connection share: user, output and exclusive queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use node_core::access::{Action, Caller, Forbidden, Guarded, Permit};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::outbox::Outbox;
+use super::output::Output;
 use super::{Rooms, Shared};
 
 /// How long closing waits for each exclusive queue's deletion, which then continues in the background.
@@ -19,7 +19,7 @@ const QUEUES_GONE: Duration = Duration::from_secs(5);
 
 pub struct Session {
     pub shared: Arc<Shared>,
-    pub outbox: Arc<Outbox>,
+    pub output: Arc<Output>,
     pub caller: Arc<Caller>,
     pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
@@ -34,7 +34,7 @@ pub struct Session {
 impl Session {
     pub fn new(
         shared: Arc<Shared>,
-        outbox: Arc<Outbox>,
+        output: Arc<Output>,
         caller: Caller,
         vhost: String,
         cancels_notified: bool,
@@ -43,7 +43,7 @@ impl Session {
         let owner = shared.rooms.queues.owner(shared.next_connection());
         Self {
             shared,
-            outbox,
+            output,
             caller: Arc::new(caller),
             vhost: vhost.into(),
             cancels_notified,

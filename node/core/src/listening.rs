@@ -1,8 +1,9 @@
 //! The accept loop of every client listener: one task per connection, within the node's limits.
-//! Owns the handling of connections over the limit (`refusals`) and the memory budget of requests.
+//! Owns the handling of connections over the limit (`refusals`), the memory budget and the write buffer.
 //! Invariant: after `serve` returns, no connection task is left. Knows no protocol.
 mod budget;
 mod refusals;
+mod write_buffer;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::seams::{Listener, Stop, Stream};
 
 pub use budget::{Allowance, Budget, Held, Taken, UNIT_BYTES};
 use refusals::Refusals;
+pub use write_buffer::{EncodeTarget, FREE_BYTES, LINGER, WriteBuffer, WriteError, linger};
 
 /// The delay after `accept` fails for lack of files or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
+use node_core::listening::WriteBuffer;
 use node_core::subjects::{Inbox, Listening, Session};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -14,7 +15,6 @@ use wire::nats::{Headers, Message};
 use super::Shared;
 use super::consumer::Consumer;
 use super::login::{Options, error_line};
-use super::outbox::Outbox;
 use super::stream::Stream;
 
 /// The requests and takes of one client that run at a time, since each may hold a page.
@@ -29,7 +29,7 @@ pub struct Client {
     pub shared: Arc<Shared>,
     pub session: Session,
     pub options: Options,
-    pub outbox: Arc<Outbox>,
+    pub output: Arc<WriteBuffer>,
     pub turns: Semaphore,
     /// The places for its pulls and pushes.
     pub flows: Arc<Semaphore>,
@@ -52,7 +52,7 @@ impl Deref for Client {
 impl Client {
     pub fn new(shared: Arc<Shared>, session: Session, options: Options) -> Self {
         Self {
-            outbox: Arc::new(Outbox::new(shared.behind.clone(), shared.config().limits.request_memory_bytes)),
+            output: Arc::new(WriteBuffer::closing(shared.budget.clone())),
             shared,
             session,
             options,
@@ -100,7 +100,7 @@ impl Client {
 
     /// Tells the client that it lacks a right, where no answer can.
     pub fn violate(&self, subject: &str) {
-        self.outbox.put_line(&error_line(&format!("Permissions Violation for Publish to \"{subject}\"")));
+        self.output.put_line(&error_line(&format!("Permissions Violation for Publish to \"{subject}\"")));
     }
 
     /// Notes a deletion or a changed setting in the audit log.

@@ -8,22 +8,21 @@ use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
 use model::controller::security::Resource;
 use node_core::access::Read;
+use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
-use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::client::Client;
 use super::info::{Greeting, Situation};
 use super::input::Input;
 use super::login::{LoggedIn, error_line, log_in};
-use super::outbox::Unwritten;
 use super::{LISTENER, Shared};
 
 /// The clients of a drained node are closed one by one within this time, so that they do not all arrive at once.
 const MOVE_WITHIN_MS: u64 = 5_000;
-/// How long a client has to read the last bytes. Closing with unread input resets the connection, and loses them.
-const LINGER: Duration = Duration::from_secs(1);
+/// A client that makes no progress with its messages for so long is closed as a slow consumer.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
@@ -59,7 +58,7 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
         let ended = tokio::select! {
             biased;
             why = client.access().revoked(|| may_stay(&client)) => Err(why),
-            () = client.outbox.cut_off() => Ok(()),
+            () = client.output.cut_off() => Ok(()),
             () = stop.stopped() => {
                 tell(&client, &greeting.line(&client.shared, true));
                 Ok(())
@@ -71,8 +70,8 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
             }
         };
         if let Err(why) = &ended {
-            client.outbox.put_line(&error_line(why));
-            client.outbox.close();
+            client.output.put_line(&error_line(why));
+            client.output.close();
         }
         client.is_here.send_replace(false);
         // A client that is sent away keeps its subscriptions until it has the answers of its jobs.
@@ -80,14 +79,15 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
     };
     let working = async {
         let ((), (ended, _subscriptions)) = join(run_jobs(begun), reading).await;
-        client.outbox.close();
+        client.output.close();
         ended
     };
 
-    let (written, ended) = join(client.outbox.write_all(&mut writer), working).await;
+    let writing = client.output.write_all(&mut writer, || sleep(WRITE_TIMEOUT), std::future::pending);
+    let (written, ended) = join(writing, working).await;
     match written {
         Ok(()) if !stop.is_stopped() => linger(reader).await,
-        Err(slow @ Unwritten::Slow) => {
+        Err(slow @ WriteError::Slow) => {
             client.metrics().traffic.subjects.slow_consumers.inc();
             tracing::info!(address = %greeting.from, "a NATS client is closed, because it does not read its messages");
             return Err(slow.to_string());
@@ -145,10 +145,6 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
 /// Sends a further line INFO, if the client takes one.
 fn tell(client: &Client, line: &str) {
     if client.options.protocol >= 1 {
-        client.outbox.put_line(line);
+        client.output.put_line(line);
     }
-}
-
-async fn linger(mut reader: impl AsyncRead + Unpin) {
-    drop(timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
 }

@@ -134,14 +134,14 @@ impl<'a> Input<'a> {
     }
 
     async fn take(&mut self, operation: Operation<'_>) {
-        let outbox = &self.client.outbox;
+        let output = &self.client.output;
         let taken = match operation {
             Operation::Ping => {
                 if std::mem::take(&mut self.has_subscribed) {
                     self.client.spread().await;
                 }
                 self.has_answered = None;
-                return outbox.put_line("PONG\r\n");
+                return output.put_line("PONG\r\n");
             }
             Operation::Pong => return,
             Operation::Connect(_) => Ok(()),
@@ -154,9 +154,9 @@ impl<'a> Input<'a> {
             }
         };
         match taken {
-            Ok(()) if self.client.options.verbose => outbox.put_line("+OK\r\n"),
+            Ok(()) if self.client.options.verbose => output.put_line("+OK\r\n"),
             Ok(()) => {}
-            Err(why) => outbox.put_line(&error_line(&why)),
+            Err(why) => output.put_line(&error_line(&why)),
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Input<'a> {
             subject: subject.to_owned(),
             group: group.map(str::to_owned),
             takes_headers: self.client.options.headers,
-            outbox: self.client.outbox.clone(),
+            output: self.client.output.clone(),
             events: self.events.clone(),
             flows: self.client.flows.clone(),
             counts: Default::default(),

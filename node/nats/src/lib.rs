@@ -5,7 +5,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 
 use node_core::DoorContext;
 use node_core::base::Base;
@@ -29,7 +29,6 @@ mod info;
 mod input;
 mod json;
 mod login;
-mod outbox;
 mod publish;
 mod pull;
 mod push;
@@ -64,7 +63,6 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         rooms,
         config,
         budget,
-        behind: Arc::default(),
         pulls: Semaphore::new(PULLS_MAX),
         answered: AtomicU64::new(0),
         failed: AtomicU64::new(0),
@@ -85,8 +83,6 @@ struct Shared {
     config: config::Nats,
     budget: Budget,
     situation: watch::Sender<info::Situation>,
-    /// The number of clients that have left much unread.
-    behind: Arc<AtomicUsize>,
     pulls: Semaphore,
     /// The requests of JetStream that this node has answered, and those of them with an error.
     answered: AtomicU64,

@@ -3,12 +3,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use node_core::listening::WriteBuffer;
 use node_core::subjects::{Receiver, Source};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use wire::nats::Message;
-
-use super::outbox::Outbox;
 
 /// What a connection must do for one of its subscriptions, by the client's name for it.
 pub enum Event {
@@ -23,7 +22,7 @@ pub struct Subscriber {
     pub subject: String,
     pub group: Option<String>,
     pub takes_headers: bool,
-    pub outbox: Arc<Outbox>,
+    pub output: Arc<WriteBuffer>,
     pub events: mpsc::UnboundedSender<Event>,
     pub flows: Arc<Semaphore>,
     pub counts: Counts,
@@ -63,7 +62,7 @@ impl Receiver for Subscriber {
             let _closed = self.events.send(Event::Ended(self.sid.clone()));
         }
         let message = if self.takes_headers { *message } else { Message { headers: &[], ..*message } };
-        number <= max && self.outbox.put(|bytes| message.put(bytes, &self.sid))
+        number <= max && self.output.put(|bytes| message.put(bytes, &self.sid))
     }
 
     fn offer(&self, source: &Source) {

@@ -17,14 +17,14 @@ use wire::resp::{Protocol, Reply};
 
 use super::Shared;
 use super::failure::{Failure, Result};
-use super::outbox::{Outbox, STEP_WITHIN};
+use super::output::{Output, STEP_WITHIN};
 
 pub struct Client {
     shared: Arc<Shared>,
     pub id: u64,
     /// The address that the client connected to.
     pub via: SocketAddr,
-    pub outbox: Outbox,
+    pub output: Output,
     pub name: Mutex<Option<Bytes>>,
     /// Set when no further command will come.
     pub has_left: SetOnce<()>,
@@ -54,7 +54,7 @@ impl Client {
         let at_first = Arc::new(caller);
         Self {
             id: shared.last_client.fetch_add(1, Ordering::Relaxed) + 1,
-            outbox: Outbox::new(shared.large_replies.clone()),
+            output: Output::new(shared.large_replies.clone()),
             shared,
             via,
             name: Mutex::default(),
@@ -90,7 +90,7 @@ impl Client {
     pub fn reset(&self) {
         *self.login.lock() = Login { caller: self.at_first.clone(), visit: None };
         *self.name.lock() = None;
-        self.outbox.set_protocol(Protocol::Resp2);
+        self.output.set_protocol(Protocol::Resp2);
     }
 
     /// Whether the client has yet to log in.
@@ -123,9 +123,10 @@ impl Client {
         if let Reply::Error(text) = &reply {
             self.stats.note_error(text);
         }
-        self.outbox.put(&reply);
+        self.output.put(&reply);
         drop(reply);
-        self.outbox.room((!self.is_stranger()).then_some(&self.budget)).await;
+        // A client that has yet to log in gets no budget.
+        self.output.buffer.reserve((!self.is_stranger()).then_some(&self.budget)).await;
     }
 
     /// A large request keeps the result for as long as it holds budget.

@@ -1,10 +1,10 @@
 //! One client connection: reading, running commands and writing, side by side in one task.
 //! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read.
 use std::sync::Arc;
-use std::time::Duration;
 
+use node_core::listening::{LINGER, linger};
 use node_core::seams::{Stop, Stream};
-use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -16,8 +16,6 @@ use super::{LISTENER, Shared};
 
 /// Requests that are read and not begun; the budget bounds their bytes.
 const READ_AHEAD: usize = 256;
-/// How long a client has to read the last reply. Closing with unread input resets the connection, and loses it.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused.
 pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
@@ -93,11 +91,11 @@ async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
             never = reading => never,
             end = Box::pin(Pipeline::new(client).run(requests)) => end,
         };
-        client.outbox.close();
+        client.output.buffer.close();
         Ok(end)
     };
 
-    match futures::future::try_join(client.outbox.write_all(&mut writer), running).await {
+    match futures::future::try_join(client.output.write_all(&mut writer), running).await {
         Ok(((), end)) => {
             if !stop.is_stopped() {
                 linger(reader).await;
@@ -107,8 +105,4 @@ async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
         Err(_) if client.has_left.initialized() => End::Closed,
         Err(error) => End::Failed(error.to_string()),
     }
-}
-
-async fn linger(mut reader: impl AsyncRead + Unpin) {
-    drop(timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
 }

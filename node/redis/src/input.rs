@@ -13,7 +13,7 @@ use wire::resp::{Decoder, Limits, Request};
 
 use super::client::Client;
 use super::failure::End;
-use super::outbox::{STALL, STEP_WITHIN};
+use super::output::{STALL, STEP_WITHIN};
 
 /// How long a client has to log in, if it must. People type their password at `redis-cli`.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);

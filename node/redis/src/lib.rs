@@ -24,7 +24,7 @@ mod connection;
 mod entry;
 mod failure;
 mod input;
-mod outbox;
+mod output;
 mod pipeline;
 mod stats;
 mod transactions;
@@ -65,7 +65,7 @@ pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener
         stats: stats::Stats::default(),
         running: transactions::Running::default(),
         transaction_steps: Arc::new(Semaphore::new(steps)),
-        large_replies: Arc::new(Semaphore::new(outbox::LARGE_REPLIES_MAX)),
+        large_replies: Arc::new(Semaphore::new(output::LARGE_REPLIES_MAX)),
     });
     let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
     let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));

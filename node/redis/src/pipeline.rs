@@ -19,7 +19,7 @@ use super::client::Client;
 use super::commands::{self, append};
 use super::failure::{End, Failure, Result};
 use super::input::{Ended, Hold, Next, Received};
-use super::outbox::bytes_of;
+use super::output::bytes_of;
 use super::transactions::{Queued, Transaction};
 use super::words::Words;
 
@@ -52,11 +52,11 @@ impl Job {
         client.confirm_absent(self.command.keys_in(&self.words)).await?;
         loop {
             match commands::run(client, self.command, self.arguments(), self.may_block).await {
-                Ok(reply) if self.command.kind == Kind::Read && client.outbox.keep(bytes_of(&reply)).is_err() => {}
+                Ok(reply) if self.command.kind == Kind::Read && client.output.keep(bytes_of(&reply)).is_err() => {}
                 Err(Failure::NoMemory) => {}
                 result => return result,
             }
-            client.outbox.wait_for_permit().await;
+            client.output.wait_for_permit().await;
         }
     }
 }
@@ -263,6 +263,6 @@ async fn answer(client: &Client, result: Result<Reply>) -> Flow {
         Err(Failure::End(end)) => return Err(end),
     };
     client.put(reply).await;
-    client.outbox.release();
+    client.output.release();
     Ok(())
 }

@@ -19,7 +19,7 @@ use super::queues::{clamp, unanswered};
 use super::{Channel, argument, text};
 use crate::assembly::Content;
 use crate::failure::{Result, failure};
-use crate::outbox;
+use crate::output;
 
 /// The capacity of a consumer's event channel. Each event holds a few messages.
 const EVENTS: usize = 4;
@@ -141,8 +141,8 @@ impl Channel {
             let exchange = content.exchange;
             let routing_key = content.routing_key;
             let ok = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
-            let whole = outbox::Content { properties: &properties, body: &content.body };
-            self.session.outbox.put_content(self.number, ok, &whole);
+            let whole = output::Content { properties: &properties, body: &content.body };
+            self.session.output.put_content(self.number, ok, &whole);
             if get.no_ack {
                 held.settle(Verdict::Accept);
             } else {

@@ -1,4 +1,4 @@
-//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the outbox. Invariant:
+//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the output. Invariant:
 //! a cancelled consumer gets nothing more; its undelivered messages are requeued.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ use super::acknowledge::{GIVEN_BACK, Held};
 use super::{Channel, streams};
 use crate::Rooms;
 use crate::failure::Result;
-use crate::outbox::{self, Outbox};
+use crate::output::{self, Output};
 
 /// The credit of a `no_ack` consumer.
 const UNACKNOWLEDGED_CREDIT: u32 = 1000;
@@ -105,10 +105,10 @@ impl Consumers {
         }
     }
 
-    /// The next event, round-robin over the consumers. Waits for room in the outbox, and yields deliveries only if
+    /// The next event, round-robin over the consumers. Waits for room in the output, and yields deliveries only if
     /// `may_deliver` is set. Cancel safe.
-    pub(super) async fn next(&mut self, outbox: &Outbox, may_deliver: bool) -> ConsumerEvent {
-        let mut room = std::pin::pin!(outbox.room_for_deliveries());
+    pub(super) async fn next(&mut self, output: &Output, may_deliver: bool) -> ConsumerEvent {
+        let mut room = std::pin::pin!(output.room_for_deliveries());
         let mut has_room = false;
         std::future::poll_fn(|context| {
             self.retired.retain_mut(|consumer| consumer.is_held(context));
@@ -222,8 +222,8 @@ impl Channel {
         let Content { exchange, routing_key, body, .. } = content;
         let redelivered = message.redelivered;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
-        let whole = outbox::Content { properties: &properties, body: &body };
-        self.session.outbox.put_content(self.number, deliver, &whole);
+        let whole = output::Content { properties: &properties, body: &body };
+        self.session.output.put_content(self.number, deliver, &whole);
         if no_ack {
             held.settle(Verdict::Accept);
         } else {

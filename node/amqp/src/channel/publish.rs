@@ -12,7 +12,7 @@ use wire::amqp::{ReplyCode, ShortStr};
 use super::confirms::Sent;
 use super::{Channel, Mode, text};
 use crate::failure::{Failure, Result, failure};
-use crate::{assembly, outbox};
+use crate::{assembly, output};
 
 /// A checked message that is not sent yet.
 pub(super) struct Publishing {
@@ -122,8 +122,8 @@ impl Channel {
         let exchange = content.exchange.clone();
         let routing_key = content.routing_key.clone();
         let returned = basic::Return { reply_code, reply_text, exchange, routing_key };
-        let whole = outbox::Content { properties: &content.properties, body: &content.body };
-        self.session.outbox.put_content(self.number, returned, &whole);
+        let whole = output::Content { properties: &content.properties, body: &content.body };
+        self.session.output.put_content(self.number, returned, &whole);
     }
 }
 

@@ -8,7 +8,7 @@ use wire::amqp::method::{basic, queue};
 
 use super::Channel;
 use crate::failure::{Result, failure};
-use crate::outbox::{self, Outbox};
+use crate::output::{self, Output};
 
 /// The consumer of a channel's replies.
 pub(super) struct Replies {
@@ -21,10 +21,10 @@ pub(super) fn is_meant(name: &ShortStr) -> bool {
     **name == *PSEUDO_QUEUE.as_bytes() || name.starts_with(ADDRESS_PREFIX.as_bytes())
 }
 
-/// Waits for room in the outbox, then for the next reply. Cancel safe.
-pub(super) async fn next(replies: &mut Option<Replies>, outbox: &Outbox) -> Reply {
+/// Waits for room in the output, then for the next reply. Cancel safe.
+pub(super) async fn next(replies: &mut Option<Replies>, output: &Output) -> Reply {
     let Some(replies) = replies else { return std::future::pending().await };
-    outbox.room_for_deliveries().await;
+    output.room_for_deliveries().await;
     match replies.mailbox.inbox.recv().await {
         Some(reply) => reply,
         None => std::future::pending().await,
@@ -66,7 +66,7 @@ impl Channel {
         let delivery_tag = self.unacked.next_tag();
         let Content { exchange, routing_key, properties, body, .. } = content;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered: false, exchange, routing_key };
-        let whole = outbox::Content { properties: &properties, body: &body };
-        self.session.outbox.put_content(self.number, deliver, &whole);
+        let whole = output::Content { properties: &properties, body: &body };
+        self.session.output.put_content(self.number, deliver, &whole);
     }
 }

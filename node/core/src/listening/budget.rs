@@ -20,7 +20,13 @@ pub struct Budget {
     fetch: Share,
     /// A single permit for fetching an oversized batch, or for finishing a request whose length is not known ahead.
     whole: Share,
+    bytes: usize,
+    /// The number of clients that hold a `FairShare`.
+    behind: Arc<AtomicUsize>,
 }
+
+/// The limit of a client that is behind with messages that cannot wait for budget. It shrinks as others fall behind.
+pub(super) struct FairShare(Budget);
 
 /// Bytes taken from a [`Budget`], given back on drop.
 #[derive(Debug)]
@@ -36,7 +42,12 @@ impl Budget {
     /// `bytes` are divided: one quarter for small requests, one for responses of Fetch, half for large requests.
     pub fn new(bytes: usize) -> Self {
         let [small, large, fetch, whole] = [bytes / 4, bytes / 2, bytes / 4, UNIT_BYTES].map(Share::new);
-        Self { small, large, fetch, whole }
+        Self { small, large, fetch, whole, bytes, behind: Arc::default() }
+    }
+
+    pub(super) fn fair_share(&self) -> FairShare {
+        self.behind.fetch_add(1, Relaxed);
+        FairShare(self.clone())
     }
 
     /// Waits for room for a frame of `bytes`.
@@ -135,6 +146,18 @@ impl Drop for Held {
     fn drop(&mut self) {
         self.by.units.fetch_sub(self.taken.0.num_permits(), Relaxed);
         self.by.released.notify_one();
+    }
+}
+
+impl FairShare {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.bytes / self.0.behind.load(Relaxed)
+    }
+}
+
+impl Drop for FairShare {
+    fn drop(&mut self) {
+        self.0.behind.fetch_sub(1, Relaxed);
     }
 }
 

@@ -57,7 +57,7 @@ pub async fn rows(
         for one in some {
             Reply::Array(row(one)).put(&mut rows.bytes, Protocol::Resp2);
         }
-        client.outbox.keep(rows.bytes.len() - before)?;
+        client.output.keep(rows.bytes.len() - before)?;
 
         let left = room.checked_sub(rows.bytes.len()).ok_or_else(too_large)?;
         let Some(next) = next else {
@@ -182,16 +182,16 @@ pub async fn send_entries(client: &Client, cursor: &Permit<Read, NamedCursor>, m
             let gone = || Reply::Array(vec![id_reply(position.id), Reply::NullArray]);
             match entry {
                 Some(entry) => entry::put(&mut bytes, &entry),
-                None => gone().put(&mut bytes, client.outbox.protocol()),
+                None => gone().put(&mut bytes, client.output.protocol()),
             }
         }
 
-        if client.outbox.keep(bytes.len()).is_ok() {
+        if client.output.keep(bytes.len()).is_ok() {
             client.put(Reply::Encoded(bytes)).await;
             wanted = &wanted[count..];
         } else {
             drop(bytes);
-            client.outbox.wait_for_permit().await;
+            client.output.wait_for_permit().await;
         }
     }
     Ok(())

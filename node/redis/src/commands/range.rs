@@ -19,7 +19,7 @@ pub async fn gather(client: &Client, stream: &Permit<Read, Stream>, mut span: Sp
         let page = client.cursors().read(stream, span).await?;
         let before = entries.bytes.len();
         entries.extend(&page.entries);
-        client.outbox.keep(entries.bytes.len() - before)?;
+        client.output.keep(entries.bytes.len() - before)?;
 
         let count = (span.count - page.entries.len()).min(page.left.try_into().unwrap_or(usize::MAX));
         span = Span { count, ..span.within(&page.rest) };
@@ -66,8 +66,8 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
 
     while rest.count > 0 {
         // Other large replies get their turn between the pages.
-        client.outbox.release();
-        client.outbox.wait_for_permit().await;
+        client.output.release();
+        client.output.wait_for_permit().await;
 
         let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the right to read is revoked"))?;
         let page = client.cursors().read(&stream, rest).await.map_err(Failure::cut)?;

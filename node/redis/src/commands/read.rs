@@ -123,7 +123,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         let changes = client.access().changes();
         let all = match reader.look_at_all(&mut sources).await {
             Err(Failure::NoMemory) => {
-                client.outbox.wait_for_permit().await;
+                client.output.wait_for_permit().await;
                 continue;
             }
             all => all?,
@@ -143,7 +143,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         let Some(until) = until else { return Ok(Reply::NullArray) };
 
         reader.is_first = false;
-        client.outbox.release();
+        client.output.release();
         blocked.get_or_insert_with(|| client.stats.block());
         tokio::select! {
             biased;
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
                 });
                 bytes += all.last().map_or(0, Found::bytes);
             }
-            if bytes >= GATHERED_BYTES_MAX || self.client.outbox.keep(bytes).is_err() {
+            if bytes >= GATHERED_BYTES_MAX || self.client.output.keep(bytes).is_err() {
                 break;
             }
         }
@@ -310,7 +310,7 @@ impl<'a> Reader<'a> {
 
     fn keep(self, entries: &[Entry]) -> Result<Found<'a>> {
         let entries = Entries::of(entries);
-        self.client.outbox.keep(entries.bytes.len())?;
+        self.client.output.keep(entries.bytes.len())?;
         Ok(Found::Entries(entries))
     }
 
@@ -323,7 +323,7 @@ impl<'a> Reader<'a> {
             let claim =
                 Claim { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
             let (claimed, goes_on) = self.client.cursors().claim(cursor, claim).await?;
-            next = goes_on.filter(|_| self.client.outbox.keep(size_of_val(&claimed.messages[..])).is_ok());
+            next = goes_on.filter(|_| self.client.output.keep(size_of_val(&claimed.messages[..])).is_ok());
             owned.extend(claimed.messages);
         }
         Ok(owned)

@@ -14,7 +14,7 @@ const NAME_BYTES_MAX: usize = 1_024;
 
 pub async fn hello(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let protocol = match words {
-        _ if words.is_empty() => client.outbox.protocol(),
+        _ if words.is_empty() => client.output.protocol(),
         _ if words.has("2") => Protocol::Resp2,
         _ if words.has("3") => Protocol::Resp3,
         _ => return Err(Failure::Refused("NOPROTO unsupported protocol version".to_owned())),
@@ -40,7 +40,7 @@ pub async fn hello(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     if let Some(name) = name {
         set_name(client, name)?;
     }
-    client.outbox.set_protocol(protocol);
+    client.output.set_protocol(protocol);
     Ok(Reply::Map(vec![
         ("server", "redis".into()),
         ("version", REDIS_VERSION.into()),

@@ -1,0 +1,345 @@
+//! The bytes on their way to one client: a door encodes straight into the buffer, and one loop writes it to the socket.
+//! Owns the account of what the client has not read. Invariant: `put` never waits, and the bytes of one `put` lie
+//! together. Knows no protocol.
+use std::ops::Deref;
+use std::time::Duration;
+use std::{io, mem};
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, SetOnce};
+use tokio::time::timeout;
+
+use super::budget::{Budget, FairShare, Taken};
+
+/// How long a client has to read the last bytes.
+pub const LINGER: Duration = Duration::from_secs(1);
+/// Unread bytes that need no budget.
+pub const FREE_BYTES: usize = 64 << 10;
+/// The most that one client reserves. Clients send a whole pipeline before they read.
+const RESERVED_BYTES_MAX: usize = 8 << 20;
+/// A client with more unread bytes is behind. Its fair share is never smaller.
+const BEHIND_BYTES: usize = 256 << 10;
+const SHARE_BYTES_MAX: usize = 32 << 20;
+/// What a client must read within the door's timeout, and what it reserves at a time.
+const STEP_BYTES: usize = 256 << 10;
+/// The allocation of a larger write is not used again.
+const KEPT_BYTES: usize = 16 << 10;
+
+/// By default the door bounds the buffer by waiting, in [`Self::below`] or [`Self::reserve`]. A door that cannot wait
+/// uses [`Self::closing`].
+#[derive(Default)]
+pub struct WriteBuffer<B = Vec<u8>> {
+    closes_beyond: Option<Budget>,
+    state: Mutex<State<B>>,
+    /// Wakes the writer on the first queued byte, and on close.
+    filled: Notify,
+    /// The writer has taken the queued bytes.
+    emptied: Notify,
+    /// The socket has accepted some of the taken bytes.
+    progressed: Notify,
+    /// The socket has accepted all of them.
+    written: Notify,
+    is_slow: SetOnce<()>,
+}
+
+#[derive(Default)]
+struct State<B> {
+    queued: B,
+    /// The bytes that the writer has taken, until it has written them all.
+    writing: usize,
+    /// The client's part of the budget, reserved or shared, is held until the client has caught up.
+    reserved: Vec<Taken>,
+    reserved_bytes: usize,
+    share: Option<FairShare>,
+    /// Whether a task waits for `emptied`.
+    has_waiters: bool,
+    is_closed: bool,
+}
+
+/// What a protocol's encoder appends to.
+pub trait EncodeTarget: Default + Deref<Target = [u8]> {
+    fn take_all(&mut self) -> Self {
+        mem::take(self)
+    }
+}
+
+impl EncodeTarget for Vec<u8> {}
+
+impl EncodeTarget for BytesMut {
+    fn take_all(&mut self) -> Self {
+        if self.len() > KEPT_BYTES { mem::take(self) } else { self.split() }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    #[error("Slow Consumer")]
+    Slow,
+    #[error(transparent)]
+    Failed(#[from] io::Error),
+}
+
+impl WriteBuffer {
+    /// A buffer that cuts its client off beyond a fair share of `budget`.
+    pub fn closing(budget: Budget) -> Self {
+        Self { closes_beyond: Some(budget), ..Self::default() }
+    }
+
+    pub fn put_line(&self, line: &str) {
+        self.put(|bytes| bytes.extend_from_slice(line.as_bytes()));
+    }
+}
+
+impl<B: EncodeTarget> WriteBuffer<B> {
+    /// Returns false if the client gets nothing more.
+    pub fn put(&self, encode: impl FnOnce(&mut B)) -> bool {
+        let mut state = self.state.lock();
+        if let Some(share) = &state.share
+            && state.queued.len() > share.bytes().clamp(BEHIND_BYTES, SHARE_BYTES_MAX)
+        {
+            state.is_closed = true;
+            let _known_already = self.is_slow.set(());
+        }
+        if state.is_closed {
+            return false;
+        }
+
+        if state.queued.is_empty() {
+            self.filled.notify_one();
+        }
+        encode(&mut state.queued);
+        if state.share.is_none() && state.queued.len() + state.writing > BEHIND_BYTES {
+            state.share = self.closes_beyond.as_ref().map(Budget::fair_share);
+        }
+        true
+    }
+
+    /// Waits until fewer than `bytes` are queued, or the buffer is closed. Cancel safe.
+    pub async fn below(&self, bytes: usize) {
+        loop {
+            let emptied = self.emptied.notified();
+            {
+                let mut state = self.state.lock();
+                if state.is_closed || state.queued.len() < bytes {
+                    return;
+                }
+                state.has_waiters = true;
+            }
+            emptied.await;
+        }
+    }
+
+    /// Waits until a further message cannot get the client cut off. Cancel safe.
+    pub async fn room(&self) {
+        self.below(BEHIND_BYTES / 2).await;
+    }
+
+    /// Waits until the unread bytes are few, or covered by `budget`. Supports only one caller.
+    pub async fn reserve(&self, budget: Option<&Budget>) {
+        loop {
+            let may_grow = {
+                let state = self.state.lock();
+                if state.queued.len() + state.writing <= FREE_BYTES + state.reserved_bytes {
+                    return;
+                }
+                state.reserved_bytes < RESERVED_BYTES_MAX
+            };
+            let Some(budget) = budget.filter(|_| may_grow) else {
+                self.written.notified().await;
+                continue;
+            };
+            tokio::select! {
+                biased;
+                () = self.written.notified() => {}
+                (taken, bytes) = budget.fetch(STEP_BYTES) => {
+                    let mut state = self.state.lock();
+                    state.reserved.push(taken);
+                    state.reserved_bytes += bytes;
+                }
+            }
+        }
+    }
+
+    /// Waits until the socket accepts bytes. Supports only one caller. Cancel safe.
+    pub async fn progress(&self) {
+        self.progressed.notified().await;
+    }
+
+    /// Ends when the client counts as a slow consumer.
+    pub async fn cut_off(&self) {
+        self.is_slow.wait().await;
+    }
+
+    /// What is put already is still written.
+    pub fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.filled.notify_one();
+        self.emptied.notify_waiters();
+    }
+
+    /// Writes until the buffer is closed and empty; after a failure too, it is closed and holds no memory.
+    /// `stalled` is the door's timeout: the client is cut off if it ends before the socket accepts `STEP_BYTES`.
+    /// `idle` runs while there is nothing to write, and may put a heartbeat.
+    pub async fn write_all<S: Future<Output = ()>, I: Future<Output = ()>>(
+        &self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        stalled: impl Fn() -> S,
+        idle: impl Fn() -> I,
+    ) -> Result<(), WriteError> {
+        let writing = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = self.filled.notified() => {}
+                    () = idle() => continue,
+                }
+                let (bytes, is_closed) = self.take_queued();
+                let mut done = 0;
+                while done < bytes.len() {
+                    done += self.in_time(self.write_step(writer, &bytes[done..]), stalled()).await?;
+                }
+                drop(bytes);
+                self.note_written();
+
+                self.in_time(writer.flush(), stalled()).await?;
+                if is_closed {
+                    return self.in_time(writer.shutdown(), stalled()).await;
+                }
+            }
+        };
+        let written = tokio::select! {
+            biased;
+            () = self.cut_off(), if self.closes_beyond.is_some() => Err(WriteError::Slow),
+            written = writing => written,
+        };
+
+        self.close();
+        self.state.lock().queued = B::default();
+        self.note_written();
+        written
+    }
+
+    fn take_queued(&self) -> (B, bool) {
+        let mut state = self.state.lock();
+        state.writing = state.queued.len();
+        if mem::take(&mut state.has_waiters) {
+            self.emptied.notify_waiters();
+        }
+        (state.queued.take_all(), state.is_closed)
+    }
+
+    /// Writes `STEP_BYTES` or more, or else all, and returns the count.
+    async fn write_step(&self, writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<usize> {
+        let mut done = 0;
+        while done < bytes.len().min(STEP_BYTES) {
+            match writer.write(&bytes[done..]).await? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                accepted => done += accepted,
+            }
+            self.progressed.notify_one();
+        }
+        Ok(done)
+    }
+
+    async fn in_time<T>(
+        &self,
+        step: impl Future<Output = io::Result<T>>,
+        stalled: impl Future<Output = ()>,
+    ) -> Result<T, WriteError> {
+        tokio::select! {
+            biased;
+            done = step => done.map_err(WriteError::Failed),
+            () = stalled => {
+                let _known_already = self.is_slow.set(());
+                Err(WriteError::Slow)
+            }
+        }
+    }
+
+    fn note_written(&self) {
+        let mut state = self.state.lock();
+        state.writing = 0;
+        if state.queued.len() <= BEHIND_BYTES {
+            state.share = None;
+        }
+        if state.queued.len() <= FREE_BYTES {
+            state.reserved.clear();
+            state.reserved_bytes = 0;
+        }
+        self.written.notify_one();
+    }
+}
+
+/// Discards input until the client closes, for `LINGER` at most. Closing a socket with unread input resets the
+/// connection, and the client loses the last bytes.
+pub async fn linger(mut reader: impl AsyncRead + Unpin) {
+    drop(timeout(LINGER, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::io::{AsyncReadExt, duplex, sink};
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    const STALL: Duration = Duration::from_secs(10);
+
+    /// Returns how many of the mebibytes the buffer accepts.
+    fn fill(buffer: &WriteBuffer, mebibytes: usize) -> usize {
+        (0..mebibytes).take_while(|_| buffer.put(|bytes| bytes.extend(vec![0; 1 << 20]))).count()
+    }
+
+    async fn waits(future: impl Future) -> bool {
+        timeout(STALL, future).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_that_are_behind_share_the_memory_and_give_it_back() {
+        let budget = Budget::new(4 << 20);
+        let [slow, gone, reading] = [(); 3].map(|()| WriteBuffer::closing(budget.clone()));
+        assert_eq!([fill(&slow, 9), fill(&gone, 9), fill(&reading, 1)], [5, 3, 1]);
+
+        assert!(matches!(slow.write_all(&mut sink(), pending, pending).await, Err(WriteError::Slow)));
+        drop(gone);
+        assert!(waits(reading.write_all(&mut sink(), pending, pending)).await);
+        assert_eq!(budget.fair_share().bytes(), 4 << 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_without_budget_waits_until_another_has_caught_up() {
+        let budget = Budget::new(6 << 20);
+        let [first, second, small]: [WriteBuffer; 3] = Default::default();
+        assert_eq!([fill(&first, 1), fill(&second, 1)], [1, 1]);
+        assert!(waits(first.reserve(None)).await);
+        assert!(!waits(first.reserve(Some(&budget))).await);
+        assert!(waits(second.reserve(Some(&budget))).await);
+        small.put_line("OK");
+        assert!(!waits(small.reserve(Some(&budget))).await);
+
+        assert!(waits(first.write_all(&mut sink(), pending, pending)).await);
+        assert!(!waits(second.reserve(Some(&budget))).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_step_that_a_client_reads_restarts_the_timeout() {
+        let buffer = WriteBuffer::default();
+        let (mut client, mut server) = duplex(1 << 10);
+        let began = Instant::now();
+        fill(&buffer, 1);
+        let reads_one_step = async {
+            buffer.room().await;
+            sleep(STALL / 2).await;
+            client.read_exact(&mut vec![0; STEP_BYTES]).await.unwrap();
+            buffer.cut_off().await;
+        };
+
+        let ((), written) = tokio::join!(reads_one_step, buffer.write_all(&mut server, || sleep(STALL), pending));
+        assert!(matches!(written, Err(WriteError::Slow)));
+        assert_eq!((began.elapsed().as_secs(), fill(&buffer, 1)), (15, 0));
+    }
+}
