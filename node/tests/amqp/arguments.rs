@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use wire::amqp::method::basic;
 use wire::amqp::{Properties, Table};
 
-use crate::frames::{Frames, short, start};
-use crate::management::{get, import};
-use crate::node::until;
-use crate::policies::has;
+use crate::amqp::frames::{Frames, short, start};
+use crate::amqp::management::{get, import};
+use crate::amqp::policies::has;
+use crate::support::node::until;
 
 fn table(arguments: &Value) -> Table {
     ::node::base::message::fields::table_from_json(arguments.as_object().expect("an object")).expect("a table")

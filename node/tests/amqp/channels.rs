@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 use wire::amqp::method::{Method, access, basic, channel, confirm, connection, exchange, queue, tx};
 use wire::amqp::{ContentHeader, Kind, RawProperties, TableBuilder, Value, frame};
 
-use crate::frames::{Frames, short, start};
+use crate::amqp::frames::{Frames, short, start};
 
 /// A frame of any payload.
 fn framed(kind: Kind, channel: u16, payload: &[u8]) -> BytesMut {

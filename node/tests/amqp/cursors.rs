@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use wire::amqp::method::{basic, confirm};
 
-use crate::frames::{Frames, short, start};
-use crate::management::{get, raw};
-use crate::node::{Node, until};
+use crate::amqp::frames::{Frames, short, start};
+use crate::amqp::management::{get, raw};
+use crate::support::node::{Node, until};
 
 async fn post(node: &Node, page: &str, body: Value) -> (u16, Value) {
     let (status, _, value) =

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::frames::start;
-use crate::management::{GUEST, asked, get, import, names, raw, send};
-use crate::node::until;
-use crate::tools::assert_has;
+use crate::amqp::frames::start;
+use crate::amqp::management::{GUEST, asked, get, import, names, raw, send};
+use crate::amqp::tools::assert_has;
+use crate::support::node::until;
 
 const POST: &str = "POST /api/definitions";
 

@@ -8,8 +8,8 @@ use rand::{Rng, SeedableRng};
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Properties, ShortStr, Table, Value};
 
-use crate::frames::{Frames, rules, short, start};
-use crate::rabbit_rules::{Arguments, Message, Queue, Seen};
+use crate::amqp::frames::{Frames, rules, short, start};
+use crate::amqp::rabbit_rules::{Arguments, Message, Queue, Seen};
 
 const SEEDS: u64 = 100;
 const STEPS: usize = 40;

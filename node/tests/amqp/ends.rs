@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 use wire::amqp::frame;
 use wire::amqp::method::{Method, basic, channel, confirm, connection};
 
-use crate::frames::{Frames, listening, short, start};
-use crate::node::{start_with, until};
+use crate::amqp::frames::{Frames, listening, short, start};
+use crate::support::node::{start_with, until};
 
 /// A client's other threads, or its heartbeat, may keep sending after its connection.close.
 #[tokio::test]

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use wire::amqp::method::{Method, basic, channel, connection, queue};
 use wire::amqp::{ContentHeader, Frame, Kind, Properties, ShortStr, Table, TableBuilder, Value, frame};
 
-use crate::node::{self, Node};
+use crate::support::node::{self, Node};
 
 /// The timeout for every response.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,19 +1,9 @@
 //! Fills state that clients can grow up to its limit. The node must refuse more with an explanation, and still restart.
-//! A separate test binary, because it keeps the machine busy for a while.
-#[path = "../kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of the other protocol")]
-mod client;
-#[path = "../amqp/frames.rs"]
-#[allow(dead_code, reason = "shared with the tests of the protocol")]
-mod frames;
-#[path = "../kafka/node.rs"]
-#[allow(dead_code, reason = "shared with the tests of the other protocol")]
-mod node;
 
 use wire::amqp::method::{Method, connection, exchange};
 use wire::amqp::{TableBuilder, Value};
 
-use crate::frames::{Frames, listening, short, start};
+use crate::amqp::frames::{Frames, listening, short, start};
 
 /// Channels per connection, so that bindings need not wait for one another.
 const CHANNELS: u16 = 32;

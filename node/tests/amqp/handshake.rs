@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use wire::amqp::method::{Method, channel, connection};
 use wire::amqp::{Kind, frame};
 
-use crate::frames::{Frames, listening, short, start};
+use crate::amqp::frames::{Frames, listening, short, start};
 
 #[tokio::test]
 async fn a_client_of_another_protocol_gets_the_supported_protocol_header() {
@@ -41,7 +41,7 @@ async fn a_wrong_password_is_refused() {
 async fn named_users_replace_guest() {
     use ::node::config::units::{Raw, Setting};
     let users = ::node::config::users::Users::read(&Raw::Text("ann:secret".to_owned())).expect("a user");
-    let node = crate::node::start_with(|config| {
+    let node = crate::support::node::start_with(|config| {
         listening(config);
         config.listeners.amqp.users = users;
     })

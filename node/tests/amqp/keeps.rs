@@ -13,10 +13,10 @@ use wire::amqp::{Array, Properties, ShortStr, Table, Value};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::frames::{Frames, listening, rules, short, start};
-use crate::management::{GUEST, import, raw};
-use crate::node::{Node, start_three_with, until};
-use crate::policies::has;
+use crate::amqp::frames::{Frames, listening, rules, short, start};
+use crate::amqp::management::{GUEST, import, raw};
+use crate::amqp::policies::has;
+use crate::support::node::{Node, start_three_with, until};
 
 fn buries_in(queue: &str) -> [(&'static str, Value); 2] {
     [("x-dead-letter-exchange", Value::text("")), ("x-dead-letter-routing-key", Value::text(queue))]

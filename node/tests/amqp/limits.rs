@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Properties, Table, Value};
 
-use crate::frames::{Frames, rules, short, start};
+use crate::amqp::frames::{Frames, rules, short, start};
 
 /// Publishes to `queue` and returns whether the node confirms the message, whose delivery tag is `tag`.
 async fn is_confirmed(client: &mut Frames, queue: &str, properties: &Properties, tag: u64) -> bool {
@@ -82,7 +82,7 @@ async fn a_full_queue_refuses_and_may_bury_what_it_refused() {
         }
     }
     assert_eq!(client.declare("buries", burying).await.message_count, 2);
-    let buried = crate::node::until("two dead letters", || async {
+    let buried = crate::support::node::until("two dead letters", || async {
         let mut looks = Frames::channel(&node).await;
         let count = looks.declare("graves", Table::default()).await.message_count;
         (count > 0).then_some(count)
@@ -153,7 +153,7 @@ async fn a_full_queue_confirms_a_duplicate_of_a_message_that_it_holds() {
         }
         tag += 2;
     }
-    crate::node::until("both refusals of one queue", async || {
+    crate::support::node::until("both refusals of one queue", async || {
         let mut looks = Frames::channel(&node).await;
         (looks.declare("graves", Table::default()).await.message_count == 2).then_some(())
     })

@@ -5,8 +5,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use wire::amqp::method::{basic, queue};
 
-use crate::frames::{Frames, short, start};
-use crate::node::{Node, until};
+use crate::amqp::frames::{Frames, short, start};
+use crate::support::node::{Node, until};
 
 pub const GUEST: &str = "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n";
 

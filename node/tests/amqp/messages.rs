@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use wire::amqp::method::{Method, basic, channel, confirm, connection, queue, tx};
 use wire::amqp::{ContentHeader, Properties, Table, TableBuilder, Value, frame};
 
-use crate::frames::{Frames, listening, short, start};
-use crate::node::start_with;
+use crate::amqp::frames::{Frames, listening, short, start};
+use crate::support::node::start_with;
 
 /// How long a test waits to be sure that nothing arrives.
 const SILENCE: Duration = Duration::from_millis(300);
@@ -164,7 +164,7 @@ async fn tags_are_settled_once_and_many_at_a_time() {
     client.send(1, ack(2, false)).await;
     assert_eq!(client.channel_closed(406).await, "PRECONDITION_FAILED - unknown delivery tag 2");
     // Closing the channel requeues its unacknowledged messages.
-    let left = crate::node::until("one message", || async {
+    let left = crate::support::node::until("one message", || async {
         let mut looks = Frames::channel(&node).await;
         let found = looks.declare("tags", Default::default()).await;
         (found.message_count > 0).then_some(found)
@@ -346,7 +346,7 @@ async fn an_exclusive_queue_ends_with_a_client_that_took_nothing() {
     }
     // Closing with unread bytes sends a reset, so the node's next write fails.
     drop(lazy);
-    crate::node::until("its end", || async {
+    crate::support::node::until("its end", || async {
         let passive = queue::Declare { queue: short("mine"), passive: true, ..Default::default() };
         let answer = Frames::channel(&node).await.ask(1, passive).await;
         let Method::Channel(channel::Method::Close(close)) = answer else { return None };
@@ -385,7 +385,7 @@ async fn frames_of_two_channels_may_mix() {
 }
 
 /// A node that has detected that its disk is full.
-async fn full() -> crate::node::Node {
+async fn full() -> crate::support::node::Node {
     let full = |config: &mut ::node::config::Config| {
         listening(config);
         config.storage.disk_free_bytes_min = u64::MAX;

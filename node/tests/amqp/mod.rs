@@ -1,10 +1,4 @@
 //! The AMQP listener, tested frame by frame over real sockets: what clients rely on, and how hostile input is handled.
-#[path = "../kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of the other protocol")]
-mod client;
-#[path = "../kafka/node.rs"]
-#[allow(dead_code, reason = "shared with the tests of the other protocol")]
-mod node;
 
 mod arguments;
 mod channels;
@@ -13,6 +7,7 @@ mod definitions;
 mod differential;
 mod ends;
 mod frames;
+mod full;
 mod handshake;
 mod keeps;
 mod limits;

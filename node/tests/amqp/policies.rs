@@ -4,9 +4,9 @@ use serde_json::json;
 use wire::amqp::Table;
 use wire::amqp::method::{basic, queue};
 
-use crate::frames::{Frames, short, start};
-use crate::management::{GUEST, get, import, names, raw};
-use crate::node::{Node, until};
+use crate::amqp::frames::{Frames, short, start};
+use crate::amqp::management::{GUEST, get, import, names, raw};
+use crate::support::node::{Node, until};
 
 /// Waits until the queue has `count` ready messages.
 pub async fn has(node: &Node, queue: &str, count: u64) {

@@ -3,8 +3,8 @@
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Array, Properties, ShortStr, TableBuilder, Value};
 
-use crate::frames::{Frames, listening, short, start};
-use crate::node::{start_three_with, until};
+use crate::amqp::frames::{Frames, listening, short, start};
+use crate::support::node::{start_three_with, until};
 
 const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
 

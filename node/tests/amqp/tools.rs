@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use wire::amqp::method::{Method, basic, channel, confirm, connection};
 use wire::amqp::{self, frame};
 
-use crate::frames::{Frames, listening, short, start};
-use crate::management::{GUEST, asked, get, names, raw};
-use crate::node::{Node, start_three_with, until};
+use crate::amqp::frames::{Frames, listening, short, start};
+use crate::amqp::management::{GUEST, asked, get, names, raw};
+use crate::support::node::{Node, start_three_with, until};
 
 /// Asserts that `found` has all that `wanted` has. In `wanted`, "<number>" stands for any number.
 #[track_caller]

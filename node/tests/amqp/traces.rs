@@ -9,8 +9,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use wire::amqp::method::{basic, confirm};
 use wire::amqp::{Properties, Table, TableBuilder, Value};
 
-use crate::frames::{Frames, short, start};
-use crate::node::set_config;
+use crate::amqp::frames::{Frames, short, start};
+use crate::support::node::set_config;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 

@@ -7,9 +7,9 @@ use tokio::time::timeout;
 use wire::amqp::Table;
 use wire::amqp::method::{basic, connection, queue};
 
-use crate::frames::{Frames, short, start};
-use crate::management::{GUEST, get, import, names, raw};
-use crate::node::until;
+use crate::amqp::frames::{Frames, short, start};
+use crate::amqp::management::{GUEST, get, import, names, raw};
+use crate::support::node::until;
 
 #[tokio::test]
 async fn queues_of_one_name_in_two_virtual_hosts_are_two() {

@@ -2,7 +2,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::world::{World, ready, topic};
+use crate::cluster::world::{World, ready, topic};
 use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
@@ -52,7 +52,7 @@ async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
     let nodes = world.found().await;
     topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
     let admin = nodes[0].addresses().admin;
-    let until = tokio::time::Instant::now() + crate::world::PATIENCE;
+    let until = tokio::time::Instant::now() + crate::cluster::world::PATIENCE;
     loop {
         let mut pages = String::new();
         for partition in 0..3 {
@@ -72,7 +72,7 @@ async fn nodes_report_their_state_and_older_builds_are_not_asked() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
     let nodes = world.found().await;
-    let until = tokio::time::Instant::now() + crate::world::PATIENCE;
+    let until = tokio::time::Instant::now() + crate::cluster::world::PATIENCE;
     let all = loop {
         let all: Value = serde_json::from_str(&fetch(nodes[0].addresses().admin, "/v1/nodes").await.2).unwrap();
         if all[1]["state"].is_object() && all[2]["alive"] == true {
@@ -224,7 +224,7 @@ async fn every_answer_is_what_the_document_says() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     ready(node.rooms()).await;
-    crate::world::topic(&[node.rooms()], "t", 2, 1).await;
+    crate::cluster::world::topic(&[node.rooms()], "t", 2, 1).await;
     commit(node.rooms()).await;
     let admin = node.addresses().admin;
     declare(admin).await;
@@ -337,7 +337,7 @@ async fn a_missing_founder_is_reported_and_new_topics_wait_for_it() {
     refused.rack = Some("r".repeat(model::limits::NAME_BYTES_MAX + 1));
     let nodes = [world.start(1).await, world.start(2).await, world.start_with(refused).await.unwrap()];
     let cluster = &nodes[0].rooms().cluster;
-    crate::world::eventually("two nodes are registered", || cluster.image().nodes.len() == 2).await;
+    crate::cluster::world::eventually("two nodes are registered", || cluster.image().nodes.len() == 2).await;
     let page = get(nodes[0].addresses().admin, "/v1/cluster").await;
     assert!(page.contains("\"founders_missing\":1"), "{page}");
     for _ in 0..20 {

@@ -6,7 +6,7 @@ use node::access::Caller;
 use node::access::Permit;
 use node::backup::{Indexes, Refusal};
 
-use crate::world::{World, append, ready, topic};
+use crate::cluster::world::{World, append, ready, topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {

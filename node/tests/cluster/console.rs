@@ -2,11 +2,11 @@
 use node::seams::formats::Formats;
 use serde_json::json;
 
-use crate::admin::fetch;
-use crate::inspecting::with_records;
-use crate::sending::confirm;
-use crate::v1::{V1, column};
-use crate::world::{World, append, topic};
+use crate::cluster::admin::fetch;
+use crate::cluster::inspecting::with_records;
+use crate::cluster::sending::confirm;
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::{World, append, topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_fails_with_the_status_of_its_cause() {

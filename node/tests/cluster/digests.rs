@@ -17,8 +17,8 @@ use storage::engine::sim::SimDisk;
 use storage::{LogEntry, Row, RowKind, codec};
 use tokio::time::{Instant, sleep};
 
-use crate::admin::fetch;
-use crate::world::{PATIENCE, World, eventually, ready, topic};
+use crate::cluster::admin::fetch;
+use crate::cluster::world::{PATIENCE, World, eventually, ready, topic};
 
 /// A text in one entry of the controller and in one of a shard.
 const MARK: &str = "marked-0";

@@ -4,7 +4,7 @@ use node::Node;
 use node::rooms::Rooms;
 use storage::engine::sim::SimDisk;
 
-use crate::world::{World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 
 async fn stop(nodes: Vec<Node>) {
     futures::future::join_all(nodes.into_iter().map(Node::stop)).await;

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::world::{World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 use futures::future::join_all;
 use model::{GroupId, NodeId};
 use node::Node;

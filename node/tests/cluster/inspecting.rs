@@ -2,8 +2,8 @@
 use node::Node;
 use serde_json::{Value, json};
 
-use crate::v1::{V1, column};
-use crate::world::{World, append, topic};
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::{World, append, topic};
 
 /// A topic `t` whose partition 0 holds a0 to a4, and whose partition 1 holds b0 to b2. Each has one replica.
 pub async fn with_records(world: &World) -> Vec<Node> {
@@ -86,7 +86,7 @@ async fn logs_and_findings_show_a_lost_leader_as_unknown() {
     v1.refuses(503, "GET /v1/topics/t/records", &Value::Null, "no leader").await;
     v1.refuses(503, "GET /v1/topics/t/partitions/0/records/0", &Value::Null, "no leader").await;
     v1.refuses(503, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" }), "t-0 does not answer").await;
-    assert_eq!(crate::admin::fetch(nodes[0].addresses().admin, "/console/record?topic=t").await.0, 503);
+    assert_eq!(crate::cluster::admin::fetch(nodes[0].addresses().admin, "/console/record?topic=t").await.0, 503);
 }
 
 #[tokio::test(flavor = "multi_thread")]

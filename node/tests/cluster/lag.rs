@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::NodeId;
 
-use crate::world::{World, append, eventually, ready, topic};
+use crate::cluster::world::{World, append, eventually, ready, topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_disk_takes_a_replica_out_of_sync_and_a_quick_one_brings_it_back() {

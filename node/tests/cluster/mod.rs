@@ -11,8 +11,6 @@ mod lag;
 mod moving;
 mod operations;
 mod peers;
-#[path = "../kafka/ports.rs"]
-mod ports;
 mod quarantine;
 mod quiescence;
 mod relief;

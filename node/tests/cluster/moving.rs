@@ -1,7 +1,7 @@
 //! Moving, adding and removing replicas: the controller decides, and the partition's leader carries out the change.
 use std::time::Duration;
 
-use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 use model::controller::{AlterReplicas, Code, Command, Outcome, Partition, Placing, ReplicaChange, Terms, Wanted};
 use model::{NodeId, ReplicaId};
 use node::Node;

@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 
 /// Answers each request with its own bytes and notes the order in which they came.
 #[derive(Default)]

@@ -3,7 +3,7 @@ use model::{GroupId, Write};
 use storage::engine::sim::SimDisk;
 use storage::{Row, RowKind, codec};
 
-use crate::world::{World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 
 /// Changes the digest that a stopped node keeps of a log, as other bytes in the log would.
 async fn tamper(disk: &SimDisk, group: GroupId) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use node::Node;
 
-use crate::world::{World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 
 /// The number of quiescent partitions on these nodes: (by the group reports, by the metric).
 fn asleep(nodes: &[Node]) -> (usize, usize) {

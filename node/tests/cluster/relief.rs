@@ -1,7 +1,7 @@
 //! One old, unsettled message is kept, but does not stop retention from freeing the log's disk space.
 use std::time::Duration;
 
-use crate::world::{World, append, eventually, read_all, ready, topic_as};
+use crate::cluster::world::{World, append, eventually, read_all, ready, topic_as};
 use model::command::{Payload, Tag};
 use model::controller::NewTopic;
 use model::cursor::ackset::{Command, Config, Ranges, Settlement, Verdict};

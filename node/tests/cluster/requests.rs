@@ -5,7 +5,7 @@ use node::peer::refusal::Refusal;
 use node::peer::requests::{Quorum, Sizes, State};
 use node::seams::formats::Formats;
 
-use crate::world::{World, eventually};
+use crate::cluster::world::{World, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {

@@ -2,9 +2,9 @@
 use node::client::{Client, Member};
 use serde_json::{Value, json};
 
-use crate::inspecting::with_records;
-use crate::v1::{V1, column};
-use crate::world::World;
+use crate::cluster::inspecting::with_records;
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::World;
 
 const RESET: &str = "POST /v1/groups/g/reset";
 

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use wire::kafka::Batch;
 use wire::kafka::batch::Record;
 
-use crate::admin::{ask, change, fetch};
-use crate::world::{World, read_request, ready, topic};
+use crate::cluster::admin::{ask, change, fetch};
+use crate::cluster::world::{World, read_request, ready, topic};
 
 /// Kafka's own tests give this key the hash 479,470,107, which leaves 3 when divided by 4.
 const KEY_OF_PARTITION_3: &str = "abc";

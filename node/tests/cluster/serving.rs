@@ -1,7 +1,9 @@
 //! What the broker promises its callers: order, offsets, epochs, wake-ups, isolation of failures.
 use std::time::Duration;
 
-use crate::world::{PATIENCE, World, append, batch, eventually, read_all, read_request, ready, request, topic};
+use crate::cluster::world::{
+    PATIENCE, World, append, batch, eventually, read_all, read_request, ready, request, topic,
+};
 use futures::future::join_all;
 use model::controller::Outcome;
 use node::access::Permit;

@@ -1,8 +1,8 @@
 //! Topics are created, configured and deleted through `/v1`.
 use serde_json::{Value, json};
 
-use crate::v1::{V1, column};
-use crate::world::{World, eventually};
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::{World, eventually};
 
 const CONFIGURE: &str = "POST /v1/topics/t/configs";
 

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
 use model::controller::TopologyError;
 use model::controller::topology::{DEFAULT_VHOST, ExchangeSpec, Queue, QueueSpec};
 use model::exchange::{Args, Binding, Destination, Routed};

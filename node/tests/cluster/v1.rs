@@ -6,8 +6,8 @@ use node::Node;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{check, fetch, send};
-use crate::world::PATIENCE;
+use crate::cluster::admin::{check, fetch, send};
+use crate::cluster::world::PATIENCE;
 
 pub struct V1 {
     admin: SocketAddr,

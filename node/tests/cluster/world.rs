@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ports::free_address;
+use crate::support::free_address;
 use bytes::Bytes;
 use model::PartitionIndex;
 use model::controller::{Command, CreateTopics, NewTopic, Outcome};

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::node::{Node, produce, produced, start};
-use crate::{resident_kib, turn};
+use crate::hostile::{resident_kib, turn};
+use crate::support::node::{Node, produce, produced, start};
 
 const GROWTH_KIB_MAX: u64 = 256 << 10;
 /// For a debug build on a busy machine.
@@ -53,7 +53,7 @@ async fn capped<T>(what: &str, work: impl Future<Output = T>) -> T {
     let began = Instant::now();
     let result = timeout(TIME_MAX, work).await.unwrap_or_else(|_| panic!("{what:.60} does not end"));
 
-    let grown = crate::memory_kib("VmHWM:").saturating_sub(before);
+    let grown = crate::hostile::memory_kib("VmHWM:").saturating_sub(before);
     let took = began.elapsed();
     assert!(grown < GROWTH_KIB_MAX && took < TIME_MAX, "{what:.60} grows by {grown} KiB in {took:?}");
     result

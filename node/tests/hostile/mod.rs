@@ -1,12 +1,6 @@
 //! Malformed and hostile input: each connection gets a response or is closed, the node survives, and its memory stays
-//! bounded. A separate binary that runs one test at a time, because the tests measure this process's memory.
+//! bounded. One test runs at a time, because the tests measure this process's memory.
 mod admin;
-#[path = "../kafka/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of the protocol")]
-mod client;
-#[path = "../kafka/node.rs"]
-#[allow(dead_code, reason = "shared with the tests of the protocol")]
-mod node;
 
 use std::time::Duration;
 
@@ -17,8 +11,8 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::{ApiVersionsRequest, MetadataRequest};
 use wire::kafka::versions;
 
-use crate::client::Client;
-use crate::node::{Node, batch, produce, produced, start, start_with, until};
+use crate::support::client::Client;
+use crate::support::node::{Node, batch, produce, produced, start, start_with, until};
 
 /// How much hostile input may grow the node's memory.
 const GROWTH_KIB_MAX: u64 = 64 << 10;

@@ -5,9 +5,9 @@ use wire::kafka::messages::delete_acls::DeleteAclsFilter;
 use wire::kafka::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use wire::kafka::{ErrorCode, Str};
 
-use crate::client::Client;
-use crate::login::{add_user, secure};
-use crate::node::{Node, start};
+use crate::kafka::login::{add_user, secure};
+use crate::support::client::Client;
+use crate::support::node::{Node, start};
 
 const ANY: i8 = 1;
 const MATCH: i8 = 2;

@@ -11,8 +11,8 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use crate::client::Client;
-use crate::node::{ask_for, batch, produce, produced, start, start_with};
+use crate::support::client::Client;
+use crate::support::node::{ask_for, batch, produce, produced, start, start_with};
 
 fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic { name: name.to_owned().into(), num_partitions, replication_factor, ..Default::default() }

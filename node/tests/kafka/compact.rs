@@ -10,10 +10,10 @@ use wire::kafka::batch::BatchBuilder;
 use wire::kafka::messages::CreateTopicsRequest;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
-use crate::client::Client;
-use crate::fetch::{TOPIC, fetch, only, records};
-use crate::node::{Node, produce, produced, set_cluster_config, set_config, start_with, until};
+use crate::kafka::fetch::{TOPIC, fetch, only, records};
 use crate::queues::{Consumer, declare, publish, text};
+use crate::support::client::Client;
+use crate::support::node::{Node, produce, produced, set_cluster_config, set_config, start_with, until};
 
 const TABLE: &str = "table";
 const KEYS: usize = 10;

@@ -1,6 +1,6 @@
 //! Configs as Kafka's tools send them: what reads back, what is refused with which advice, and what is never shown.
-use crate::admin::{describe, value};
-use crate::node::{start, try_config};
+use crate::kafka::admin::{describe, value};
+use crate::support::node::{start, try_config};
 use node::access::Caller;
 use node::cluster::{NotSet, SettingsChange};
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};

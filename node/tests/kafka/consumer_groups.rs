@@ -15,8 +15,8 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use crate::client::Client;
-use crate::node::{Node, coordinated, set_cluster_config, set_config, start, until};
+use crate::support::client::Client;
+use crate::support::node::{Node, coordinated, set_cluster_config, set_config, start, until};
 
 const GROUP: Str = Str::from_static("g");
 

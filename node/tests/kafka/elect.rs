@@ -1,5 +1,5 @@
 //! ElectLeaders, and what DescribeQuorum and DescribeProducers report about leaders.
-use crate::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
+use crate::support::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 use model::{NodeId, PartitionIndex};
 use node::base::PartitionRef;
 use node::cluster::Operating;

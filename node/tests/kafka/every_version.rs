@@ -18,7 +18,7 @@ use wire::kafka::messages::{self, AnyRequest, AnyResponse};
 use wire::kafka::versions::{self, Api};
 use wire::kafka::{ApiKey, Str, Uuid};
 
-use crate::node::{batch, produce, start};
+use crate::support::node::{batch, produce, start};
 
 const TOPIC: &str = "every-version";
 
@@ -295,12 +295,12 @@ fn codes(response: &AnyResponse) -> Vec<i16> {
 async fn every_version_can_carry_its_refusal() {
     let node = start().await;
     let id = node.topic(TOPIC, 2).await;
-    let mut client = crate::acls::client_of(&node, "nobody", None).await;
-    crate::login::secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
+    let mut client = crate::kafka::acls::client_of(&node, "nobody", None).await;
+    crate::kafka::login::secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
 
     let needs_nothing = [ApiKey::ApiVersions, ApiKey::DescribeCluster];
     let is_tested =
-        |key| !GROUP_APIS.contains(key) && !crate::login::APIS.contains(key) && !needs_nothing.contains(key);
+        |key| !GROUP_APIS.contains(key) && !crate::kafka::login::APIS.contains(key) && !needs_nothing.contains(key);
     let mut served = Vec::new();
     for api in versions::APIS.iter().filter(|api| is_tested(&api.key)) {
         for version in api.min..=api.max {
@@ -322,8 +322,9 @@ async fn every_version_of_every_api_answers_without_error() {
     let id = node.topic(TOPIC, 2).await;
     let mut client = node.client().await;
     let mut made = 0;
-    for api in
-        versions::APIS.iter().filter(|api| !GROUP_APIS.contains(&api.key) && !crate::login::APIS.contains(&api.key))
+    for api in versions::APIS
+        .iter()
+        .filter(|api| !GROUP_APIS.contains(&api.key) && !crate::kafka::login::APIS.contains(&api.key))
     {
         for version in api.min..=api.max {
             let request = request(api, version, id, &mut made);

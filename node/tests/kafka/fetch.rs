@@ -14,8 +14,8 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use crate::client::Client;
-use crate::node::{Node, batch, produce, produced, start, start_with};
+use crate::support::client::Client;
+use crate::support::node::{Node, batch, produce, produced, start, start_with};
 
 pub const TOPIC: &str = "t";
 

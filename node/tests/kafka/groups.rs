@@ -2,8 +2,8 @@
 //! codes.
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
+use crate::support::client::Client;
+use crate::support::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
 use bytes::Bytes;
 use node::access::{GroupId, Permit};
 use node::groups::{GroupState, NotRebalanced, Rebalanced};

@@ -12,8 +12,8 @@ use wire::kafka::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, S
 use wire::kafka::{ApiKey, ErrorCode, Str, versions};
 use wire::sasl::{Hash, Salting, scram};
 
-use crate::client::Client;
-use crate::node::{Node, start_secured, start_three};
+use crate::support::client::Client;
+use crate::support::node::{Node, start_secured, start_three};
 
 /// This module and `acls` test them in every version.
 pub const APIS: &[ApiKey] = &[

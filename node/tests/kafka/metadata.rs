@@ -4,7 +4,7 @@ use wire::kafka::messages::{ApiVersionsRequest, ApiVersionsResponse, DescribeClu
 use wire::kafka::versions;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use crate::node::{ask_for, start, start_with, until};
+use crate::support::node::{ask_for, start, start_with, until};
 
 #[tokio::test]
 async fn the_node_names_itself_as_the_client_sees_it() {

@@ -9,8 +9,8 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, subscription};
 
-use crate::client::Client;
-use crate::node::{Node, coordinated, set_cluster_config, start};
+use crate::support::client::Client;
+use crate::support::node::{Node, coordinated, set_cluster_config, start};
 
 const GROUP: Str = Str::from_static("g");
 const RANGE: Str = Str::from_static("range");

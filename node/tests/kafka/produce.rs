@@ -6,8 +6,8 @@ use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic
 use wire::kafka::messages::{InitProducerIdRequest, ListOffsetsRequest, ProduceRequest};
 use wire::kafka::{ErrorCode, Str};
 
-use crate::client::Client;
-use crate::node::{batch, produce, produced, start, start_with};
+use crate::support::client::Client;
+use crate::support::node::{batch, produce, produced, start, start_with};
 
 async fn code(client: &mut Client, version: i16, request: &ProduceRequest) -> Option<ErrorCode> {
     ErrorCode::from_i16(produced(&client.call(version, request).await).error_code)

@@ -4,8 +4,8 @@ use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use wire::kafka::{ErrorCode, Str};
 
-use crate::client::Client;
-use crate::node::{ask_for, batch, produce, produced, start_three, until};
+use crate::support::client::Client;
+use crate::support::node::{ask_for, batch, produce, produced, start_three, until};
 
 /// A partition and its target replicas.
 type Change<'a> = (i32, Option<&'a [i32]>);

@@ -7,8 +7,8 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::{CreatePartitionsRequest, CreateTopicsRequest, FetchRequest, MetadataRequest};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use crate::client::Client;
-use crate::node::{Node, ask_for, batch, produce, produced, start_three, start_three_with, until};
+use crate::support::client::Client;
+use crate::support::node::{Node, ask_for, batch, produce, produced, start_three, start_three_with, until};
 
 /// For the only partition of `t`: the leader's id, the leader's index in `nodes`, and the index of another node.
 async fn leader_and_other(nodes: &[Node]) -> (i32, usize, usize) {

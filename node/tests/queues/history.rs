@@ -11,8 +11,8 @@ use wire::kafka::Str;
 use wire::kafka::messages::OffsetCommitRequest;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 
-use crate::node::{Node, coordinated, set_cluster_config, set_config, start, start_three, start_with, until};
 use crate::queues::{AGAIN, Consumer, declare, leader_and_other, publish, text};
+use crate::support::node::{Node, coordinated, set_cluster_config, set_config, start, start_three, start_with, until};
 
 const MESSAGES: usize = 100;
 const BYTES: u64 = 1_000 * MESSAGES as u64;

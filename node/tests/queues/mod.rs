@@ -1,9 +1,12 @@
 //! Queues through `Queues`: any node is a gateway to any queue, whoever leads it.
+mod history;
+mod verbs;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::{Node, start, start_three, until};
+use crate::support::node::{Node, start, start_three, until};
 use bytes::Bytes;
 use futures::future::join_all;
 use model::controller::topology::{Arguments, ExchangeSpec, Queue, QueueSpec};

@@ -2,8 +2,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::node::{start, start_three, until};
 use crate::queues::{Consumer, content, declare, leader_and_other, numbers, publish, says, text, texts};
+use crate::support::node::{start, start_three, until};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{Reason, Verdict};
 use node::access::{Caller, Permit};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::Client;
+use crate::support::client::Client;
 use bytes::Bytes;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Security, Storage};
 use node::seams::formats::Formats;
@@ -17,9 +17,6 @@ use wire::kafka::messages::create_topics::CreatableTopic;
 use wire::kafka::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use wire::kafka::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
 use wire::kafka::{Str, Uuid};
-
-#[path = "ports.rs"]
-mod ports;
 
 /// How long a node may take to lead everything.
 const READY: Duration = Duration::from_secs(20);
@@ -95,7 +92,7 @@ pub async fn start_three() -> Vec<Node> {
 
 /// Like [`start_three`], with changed settings.
 pub async fn start_three_with(change: impl Fn(&mut Config)) -> Vec<Node> {
-    let peers: Vec<SocketAddr> = (0..3).map(|_| ports::free_address()).collect();
+    let peers: Vec<SocketAddr> = (0..3).map(|_| super::free_address()).collect();
     let change = &change;
     let starts = (1..).zip(&peers).map(|(node_id, peer)| {
         let seeds = peers.iter().map(ToString::to_string).collect();

@@ -1,14 +1,13 @@
 //! What every engine must do, as one suite that the simulated and the real one pass.
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use storage::engine::sim::SimDisk;
 use storage::{Engine, Op, Options, RowKind, ScanLimit, Table};
-use support::{Disk, GROUP, append, done, entries, ids, purge, truncate};
+
+use crate::support::{Disk, GROUP, append, done, entries, ids, purge, truncate};
 
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 

@@ -1,8 +1,6 @@
 //! Seeded random runs: the store against a model of one log with crashes, the simulated disk against a model of what
 //! must survive, and both engines against each other. FLOTILLA_LONG=1 runs more seeds.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,7 +12,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use storage::engine::sim::SimDisk;
 use storage::{Engine, LogEntry, Op, Options, Reader, ScanLimit, Table, Writer};
-use support::{GROUP, entry};
+
+use crate::support::{self, GROUP, entry};
 
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 
@@ -279,7 +278,7 @@ fn a_crash_of_the_simulated_disk_keeps_a_prefix_of_the_writes() {
 #[cfg(feature = "rocks")]
 #[test]
 fn both_engines_do_the_same() {
-    use support::rocks::RocksDisk;
+    use crate::support::rocks::RocksDisk;
     for seed in seeds(4, 60) {
         let mut random = StdRng::seed_from_u64(seed);
         let sim_disk = SimDisk::new(seed);

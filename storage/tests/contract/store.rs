@@ -1,7 +1,5 @@
 //! Writer, committer, tail cache and reader together, on the simulated disk.
 
-mod support;
-
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use storage::{Committer, Engine, Error, Op, Options, Reader, Row, RowKind, ScanL
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use support::{GROUP, append, done, entries, entry, ids, purge, truncate};
+use crate::support::{GROUP, append, done, entries, entry, ids, purge, truncate};
 
 fn start(disk: &SimDisk, tail_bytes: usize) -> (Writer, Reader) {
     storage::open(disk.open(), Options { tail_bytes, ..Options::default() }).expect("open")

@@ -1,8 +1,5 @@
 //! Checks that the stored folders of released builds (tests/baseline) hold every kind of row and entry, since the tests
 //! on those folders cover only what they hold. Reads kinds by their numbers, never through the current types.
-#![cfg(feature = "rocks")]
-
-mod support;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +7,8 @@ use std::process::Command;
 
 use model::command::Tag;
 use storage::{Engine, RowKind, ScanLimit, Table};
-use support::rocks::open;
+
+use crate::support::rocks::open;
 
 const SETS: [&str; 6] =
     ["8b48b01/stopped", "8b48b01/killed", "76c1351/stopped", "76c1351/killed", "dcd32d8/stopped", "dcd32d8/killed"];

@@ -1,16 +1,14 @@
 //! RocksDB on a disk that lies or is full: flipped bits and cut files are errors and never other data, a full device
 //! closes the committer with clear words and loses nothing that was confirmed.
-#![cfg(feature = "rocks")]
-
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use storage::engine::rocks::wait_closed;
 use storage::{Error, Options, Reader, Writer};
-use support::rocks::{CLOSED_WITHIN, RocksDisk, open, try_open};
-use support::{GROUP, append, entries};
+
+use crate::support::rocks::{CLOSED_WITHIN, RocksDisk, open, try_open};
+use crate::support::{self, GROUP, append, entries};
 
 fn start(folder: &Path) -> Result<(Writer, Reader), Error> {
     storage::open(try_open(folder)?, Options { tail_bytes: 0, ..Options::default() })

@@ -1,8 +1,4 @@
 //! Golden bytes of the RocksDB engine's own data: pointers and extents of the value log, and the file `SYNCED`.
-#![cfg(feature = "rocks")]
-
-#[path = "../../tests/golden.rs"]
-mod golden;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +9,8 @@ use model::GroupId;
 use rocksdb::{DB, IteratorMode, Options};
 use storage::engine::rocks::{RocksEngine, RocksOptions, wait_closed};
 use storage::{Engine, Op, Table, codec, keys};
+
+use crate::golden;
 
 const FAMILIES: [&str; 3] = ["default", "log", "meta"];
 /// The first file of a value log.

@@ -1,9 +1,6 @@
 //! RocksDB against sudden death. A child process writes and reports what is confirmed, the parent kills it with SIGKILL
 //! in the middle, reopens and compares; and images of the folder are cut inside the write-ahead log, over the old
 //! contents of a recycled file, as a power failure leaves them. FLOTILLA_LONG=1 does more rounds.
-#![cfg(feature = "rocks")]
-
-mod support;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,7 +15,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use storage::engine::rocks::RocksEngine;
 use storage::{Options, Writer};
-use support::{entry, rocks::RocksDisk};
+
+use crate::support::{self, entry, rocks::RocksDisk};
 
 const FOLDER: &str = "FLOTILLA_KILL_FOLDER";
 const SEED: &str = "FLOTILLA_KILL_SEED";
@@ -109,7 +107,7 @@ async fn write_until_killed() {
 #[allow(clippy::disallowed_methods, reason = "kills a real process at a real moment")]
 fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "write_until_killed", "--ignored", "--nocapture"])
+        .args(["--exact", "rocks::kill::write_until_killed", "--ignored", "--nocapture"])
         .env(FOLDER, folder)
         .env(SEED, seed.to_string())
         .stdout(Stdio::piped())

@@ -1,8 +1,5 @@
 //! Purges a log repeatedly, like a client that deletes the records it has read. No purge may slow down the next read,
 //! the next flush or the next start.
-#![cfg(feature = "rocks")]
-
-mod support;
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +9,8 @@ use bytes::Bytes;
 use model::GroupId;
 use storage::engine::rocks::{RocksEngine, RocksOptions, wait_closed};
 use storage::{Options, Row, RowKind};
-use support::{GROUP, done, entries, ids};
+
+use crate::support::{self, GROUP, done, entries, ids};
 use tempfile::TempDir;
 
 const PURGES: u64 = 3_000;

@@ -2,7 +2,7 @@
 //! Then seeds cut, overwritten and lengthened: no panic, and memory in proportion to the input.
 
 #[allow(dead_code, reason = "shared with the fuzz targets")]
-#[path = "../fuzz/targets.rs"]
+#[path = "../../fuzz/targets.rs"]
 mod targets;
 
 use std::alloc::{GlobalAlloc, Layout, System};

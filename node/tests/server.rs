@@ -1,0 +1,6 @@
+//! Whole nodes in the test's process. These tests share one program, so that the server is linked once.
+mod amqp;
+mod cluster;
+mod kafka;
+mod queues;
+mod support;

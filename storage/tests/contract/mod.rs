@@ -1,0 +1,4 @@
+//! What the store promises on any engine.
+mod conformance;
+mod random;
+mod store;
