@@ -4,8 +4,10 @@ SHELL := /bin/bash
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
+# One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
+SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -55,8 +57,11 @@ check: bootstrap
 	cargo test --locked --quiet $(PRODUCT) --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.
+# P=core tests one package, named by its folder.
+PACKAGE = $(if $(wildcard node/$(P)/Cargo.toml),flotilla-$(P),$(P))
 unit: bootstrap
-	@cargo test --locked --quiet $(PRODUCT) --lib -- $(T)
+	@deploy/bootstrap unit
+	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
 # test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 12 seeds.
@@ -114,9 +119,12 @@ bench-peers: build
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.
-SIM = cargo run --locked --quiet --profile sim -p sim --
+SIM = cargo run $(SIMULATION) --
 sim:
 	$(SIM) run --seeds $(or $(SEEDS),1..60) $(ARGS)
+
+sim-build:
+	cargo test $(SIMULATION) --no-run
 
 sim-seed:
 	$(SIM) seed $(SEED) $(ARGS)
@@ -126,4 +134,4 @@ sim-shrink:
 
 # Plants one bug after the other: model/src/planted.rs.
 sim-mutants:
-	cargo run --locked --quiet --profile sim -p sim --features planted -- mutants $(ARGS)
+	$(SIM) mutants $(ARGS)

@@ -28,6 +28,10 @@ static ROOM: RwLock<()> = RwLock::new(());
 
 /// Runs a timing-sensitive test with no other test beside it.
 fn alone() -> RwLockWriteGuard<'static, ()> {
+    // Under nextest each test has its own process, and so its own lock.
+    if let Ok(group) = std::env::var("NEXTEST_TEST_GROUP") {
+        assert_eq!(group, "alone", "add this test to the group `alone` in .config/nextest.toml");
+    }
     ROOM.write().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -7,6 +7,7 @@ use std::process::Command;
 const ROOT: &[&str] = &[
     ".cargo",
     ".ci",
+    ".config",
     ".gitignore",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
