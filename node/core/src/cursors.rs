@@ -1,28 +1,17 @@
-//! The one engine that delivers messages, for every door (ADR 022). A log is consumed in three ways: its queue's cursor
-//! pushes to consumers (`leader`), readers keep their own position, and named cursors note who owns what (`named`).
-//! The node of a client is its gateway to the log's leader (`gateway`, `calls`). Never names a protocol.
-mod answers;
-mod calls;
-mod gateway;
+//! Delivers messages for every door, in two ways (ADR 022). In `queue`, the leader pushes and remembers who holds a
+//! message; in `named`, consumers take, and who holds a message is replicated. Each has a `leader`, and a `gateway` on
+//! the client's node. They share appends, dead letters and order by key. Never names a protocol.
 mod handle;
 mod keeper;
 mod keys;
-mod leader;
 mod letters;
 mod named;
-mod now;
-mod operate;
 mod page;
-mod peek;
+mod queue;
 mod reader;
-mod records;
-mod report;
 mod serve;
-mod standing;
-mod stats;
 mod stream;
 mod types;
-mod view;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -37,8 +26,8 @@ use model::cursor::ackset::AckSet;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use self::gateway::{Link, LinkKey};
 use self::handle::{CURSOR, Handle};
+use self::queue::gateway::{Link, LinkKey};
 use crate::base::Base;
 use crate::base::message::{Content, Death};
 use crate::cluster::Cluster;
@@ -48,16 +37,16 @@ pub use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState}
 pub use crate::peer::streams::{
     Claim, Claimable, Delivery, Fit, Keep, Last, Leased, Mark, NotPulled, PendingQuery, Seen, Span, Start, Take, Trim,
 };
-pub use calls::{NewEntry, StreamError, digest};
-pub use gateway::{Got, Subscription, require_cursor};
-pub use named::chores::Offers;
-pub use operate::{Address, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
+pub use named::gateway::{NewEntry, StreamError, digest};
+pub use named::leader::maintenance::Offers;
+pub use named::operate::{Address, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
+pub use named::report::NamedCursorReport;
 pub use page::{Entry, Page};
+pub use queue::gateway::{Got, Subscription, require_cursor};
+pub use queue::view::QueueConsumer;
 pub use reader::{HeaderFilter, ReaderSpec, ReaderStart};
-pub use report::NamedCursorReport;
 pub use stream::{NamedCursor, Stream};
 pub use types::*;
-pub use view::QueueConsumer;
 
 /// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
 const STRAY: Duration = Duration::from_secs(10);
@@ -84,7 +73,7 @@ enum Work {
     Serve(GroupId),
 }
 
-/// A handle on the engine; cheap to clone.
+/// A handle on this room; cheap to clone.
 #[derive(Clone)]
 pub struct Cursors(Arc<Inner>);
 
@@ -95,10 +84,10 @@ struct Inner {
     session: u64,
     links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
     leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
-    times: Mutex<report::Times>,
+    times: Mutex<named::report::Times>,
     /// The messages in all windows of order by key.
     keys_known: Arc<AtomicUsize>,
-    lines: calls::lines::Lines,
+    lines: named::gateway::lines::Lines,
     offers: watch::Sender<Offers>,
     work: mpsc::UnboundedSender<Work>,
     begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
@@ -123,7 +112,7 @@ impl Cursors {
             leaders: Mutex::default(),
             keys_known: Arc::default(),
             times: Mutex::default(),
-            lines: calls::lines::Lines::default(),
+            lines: named::gateway::lines::Lines::default(),
             offers: watch::Sender::default(),
             work,
             begun: Mutex::new(Some(begun)),

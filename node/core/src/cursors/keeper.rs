@@ -14,8 +14,8 @@ use model::cursor::{Batch, CursorCommand};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use super::gateway::LinkKey;
-use super::leader::Leader;
+use super::queue::gateway::LinkKey;
+use super::queue::leader::Leader;
 use super::{CURSOR, Cursors, Handle, STRAY, Topology, Work};
 use crate::router::LocalPartition;
 
@@ -113,7 +113,7 @@ impl Cursors {
         for (handle, _) in kept.leaders.values() {
             handle.measure();
             if !handle.with_letters().is_empty() {
-                handle.has_letters.notify_one();
+                handle.of_named.has_letters.notify_one();
             }
         }
     }
@@ -154,7 +154,7 @@ impl Cursors {
             && !task.is_finished()
         {
             if handle.is_open() && self.newer_rules(handle).is_some() {
-                handle.has_chores.notify_one();
+                handle.of_named.needs_maintenance.notify_one();
             }
             return handle.follow(rules);
         }

@@ -81,7 +81,7 @@ impl Cursors {
 
     pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, Refusal> {
         let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(Refusal::NotLeader)?;
-        let hot = handle.hot_key().await?;
+        let hot = handle.of_queue.hot_key().await?;
         let Some(((offset, messages), by)) = hot.zip(handle.queue.spec.ordered_by()) else { return Ok(None) };
 
         let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(Refusal::failed)?;

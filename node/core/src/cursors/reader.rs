@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
 
-use super::gateway::{ANSWER, late};
+use super::queue::gateway::{ANSWER, late};
 use super::types::Credit;
 use super::{
     ConsumeError, Cursors, Delivered, Entry, Events, Mark, Page, QueueEvent, Seen, Span, Stream, StreamError,

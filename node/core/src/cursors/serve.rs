@@ -9,9 +9,11 @@ use futures::future::{BoxFuture, ready};
 use model::{GroupId, NodeId};
 use tokio::sync::oneshot;
 
-use super::answers::GatewayState;
-use super::handle::{Command, Handle, Synced};
-use super::{Cursors, PEEK_MAX, Work, standing};
+use super::handle::Handle;
+use super::queue::answers::GatewayState;
+use super::queue::handle::{Command, Synced};
+use super::queue::standing;
+use super::{Cursors, PEEK_MAX, Work};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Request, Response, Unpublished};
 
@@ -93,24 +95,26 @@ impl Cursors {
                 let standings = standing::from_parts(&parts).unwrap_or_default();
                 let synced = Synced { from, attachment, all, consumers, gone, standings };
                 let (admitted, places) = oneshot::channel();
-                let response = handle.ask(|responder| Command::SyncConsumers { synced, admitted, responder });
+                let response = handle.of_queue.ask(|responder| Command::SyncConsumers { synced, admitted, responder });
                 Box::pin(async move { (response.await, places.await.map(standing::to_parts).unwrap_or_default()) })
             }
-            Request::Settle(settled) => bare(handle.ask(|responder| Command::Settle { from, settled, responder })),
+            Request::Settle(settled) => {
+                bare(handle.of_queue.ask(|responder| Command::Settle { from, settled, responder }))
+            }
             Request::Get { attachment, consumer } => {
-                let response = handle.ask(|responder| Command::Get { from, attachment, consumer, responder });
+                let response = handle.of_queue.ask(|responder| Command::Get { from, attachment, consumer, responder });
                 Box::pin(async move { cursors.with_record(&handle, response.await).await })
             }
-            Request::Purge => bare(handle.ask(Command::Purge)),
-            Request::Count => bare(handle.ask(Command::Count)),
+            Request::Purge => bare(handle.of_queue.ask(Command::Purge)),
+            Request::Count => bare(handle.of_queue.ask(Command::Count)),
             Request::Peek { from, count } => {
                 let count = PEEK_MAX.min(count as usize);
-                let response = handle.ask(|responder| Command::Peek { from, count, responder });
+                let response = handle.of_queue.ask(|responder| Command::Peek { from, count, responder });
                 Box::pin(async move { cursors.with_records(&handle, response.await).await })
             }
             Request::Seek(to) => bare(async move {
                 let Ok(to) = cursors.0.log.offset_of(&handle.local, to).await else { return Response::NotHere };
-                handle.ask(|responder| Command::Seek { to, responder }).await
+                handle.of_queue.ask(|responder| Command::Seek { to, responder }).await
             }),
             Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) => bare(ready(Response::NotHere)),
         }
@@ -123,7 +127,7 @@ impl Cursors {
             Ok(mut found) => match found.batches.remove(&item.offset) {
                 Some((_, batch)) => (response, vec![batch]),
                 None => {
-                    handle.missing(found.missing);
+                    handle.of_queue.missing(found.missing);
                     (Response::NotHere, Vec::new())
                 }
             },

@@ -111,7 +111,7 @@ impl Cursors {
         loop {
             let sources = handle.with_letters();
             if sources.is_empty() {
-                handle.has_letters.notified().await;
+                handle.of_named.has_letters.notified().await;
                 continue;
             }
 
@@ -128,6 +128,6 @@ impl Cursors {
     async fn named_round(&self, handle: &Handle, which: CursorRef) -> bool {
         let round = self.round(handle, OfNamed { cursors: self, handle, which }).await;
         let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));
-        join_all(commands.map(|command| handle.turns.run(command))).await.iter().any(Result::is_ok)
+        join_all(commands.map(|command| handle.of_named.turns.run(command))).await.iter().any(Result::is_ok)
     }
 }

@@ -1,0 +1,278 @@
+//! The gateway's side of streams: appending, reading, waiting and trimming, through any node. `cursor` has the
+//! named cursors, and `leases` what those with leases add.
+//! Invariant: a call is repeated, with later leaders too, until one answers or `PATIENCE` is over.
+mod cursor;
+mod leases;
+pub(in crate::cursors) mod lines;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::NodeId;
+use model::level::{Level, LevelTooLow};
+use model::stream::{Id, Position, Refusal, RulesError, StreamView, Usage, WantedId};
+use sha2::{Digest, Sha256};
+use tokio::time::{Instant, sleep, timeout};
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+
+use crate::access::{Delete, Describe, Forbidden, Permit, Read, Write};
+use crate::base::message::marked;
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::queue::gateway::{NEWS, PATIENCE, PAUSES};
+use crate::cursors::{
+    Cursors, Entry, Last, Message, NamedCursor, NotPulled, Page, PublishError, PublishOptions, Seen, Span, Stream, Trim,
+};
+use crate::log::InvalidBatch;
+use crate::peer::queues::{Request, Response};
+use crate::peer::streams::{Call, Outcome, Unserved};
+
+/// How long one leader has for a call, before the gateway looks for the leader again.
+const ATTEMPT: Duration = Duration::from_secs(4);
+/// Ids in one call that must look each of them up in the log.
+const LOOKUPS_MAX: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum StreamError {
+    #[error("the stream was deleted")]
+    Deleted,
+    /// Nothing has changed.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Level(#[from] LevelTooLow),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Rules(#[from] RulesError),
+    /// A record does not fit the configs of its topic.
+    #[error(transparent)]
+    Invalid(#[from] InvalidBatch),
+    #[error(transparent)]
+    NotPulled(#[from] NotPulled),
+    /// A limit of the queue or of the node refuses; nothing has changed.
+    #[error("{0}")]
+    Limit(String),
+    /// A change may have been made.
+    #[error("the stream does not answer: {0}")]
+    Unavailable(String),
+}
+
+/// A record to append.
+pub struct NewEntry<'a> {
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+    pub id: WantedId,
+    /// A record with the same words, appended shortly before, makes this one a duplicate, which gets that record's id.
+    pub once: Option<&'a [&'a [u8]]>,
+}
+
+impl Cursors {
+    /// Appends a record, and returns its position once a majority has it. Records are queued in the order of the calls.
+    /// Dropping the future takes nothing back.
+    pub fn append(
+        &self,
+        stream: &Permit<Write, Stream>,
+        entry: &NewEntry<'_>,
+    ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
+        self.image.borrow().require(Level::V4)?;
+        self.check_disks(stream)?;
+        let queue = stream.queue().clone();
+
+        let mut batch = marked(BatchBuilder::new(Compression::None));
+        batch.push_with_headers(self.clock().wall_ms(), entry.key, entry.value, entry.headers);
+        let mut batch = batch.build().map_err(InvalidBatch::Format)?;
+        if queue.is_partition() {
+            batch = self.0.log.check_batch(queue.partition_group, batch)?;
+        }
+
+        let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
+        let appended = self.publish(queue, Message { batch, options, unconfirmed: false }, Some(entry.id));
+        Ok(Box::pin(async move {
+            match appended.await {
+                Ok(Some(position)) => Ok(position),
+                Ok(None) => Err(StreamError::Unavailable("the record is stored, but its id is not known".to_owned())),
+                Err(PublishError::NotFound) => Err(StreamError::Deleted),
+                Err(PublishError::Id(refusal)) => Err(Refusal::Id(refusal).into()),
+                Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
+                Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
+            }
+        }))
+    }
+
+    /// A leader's refusal for lack of space looks like an unknown outcome, so the gateway refuses first.
+    fn check_disks(&self, stream: &Stream) -> Result<(), StreamError> {
+        let alarms = self.disk_alarms();
+        let are_most = alarms.len() * 2 > self.image.borrow().nodes.len();
+        let stops = |node: &&NodeId| are_most || self.router.leader(stream.group()).node == Some(**node);
+        match alarms.iter().find(stops) {
+            Some(node) => Err(StreamError::Limit(format!(
+                "the disk of node {} is nearly full: trim streams, or add space",
+                node.0
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub async fn describe(&self, stream: &Permit<Describe, Stream>) -> Result<StreamView, StreamError> {
+        match self.call(stream, Call::Describe).await?.0 {
+            Outcome::Stream(view) => Ok(view),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn usage(&self, stream: &Permit<Describe, Stream>) -> Result<Usage, StreamError> {
+        match self.call(stream, Call::Usage).await?.0 {
+            Outcome::Usage(usage) => Ok(usage.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// One page of those records of a span whose subject matches the pattern. It is empty only if none does. Pages may
+    /// be longer than the span's count.
+    pub async fn search(
+        &self,
+        stream: &Permit<Read, Stream>,
+        mut span: Span,
+        pattern: &str,
+    ) -> Result<Page, StreamError> {
+        loop {
+            let page = self.page(stream, Call::Search(span, pattern.to_owned())).await?;
+            if !page.entries.is_empty() || page.left == 0 {
+                return Ok(page.cut(usize::MAX, span.backwards));
+            }
+            span = Span { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
+        }
+    }
+
+    /// One page of a span. It is empty only if the span has no record.
+    pub async fn read(&self, stream: &Permit<Read, Stream>, mut span: Span) -> Result<Page, StreamError> {
+        let count = span.count;
+        loop {
+            let page = self.page(stream, Call::Read(span)).await?;
+            if !page.entries.is_empty() || page.left == 0 || count == 0 {
+                return Ok(page.cut(count, span.backwards));
+            }
+            // Compaction has left a gap, which may be wide.
+            span = Span { count: PAGE_MAX, ..span.within(&page.rest) };
+        }
+    }
+
+    /// The records at the first of these positions, at least one; `None` for each that is gone.
+    pub async fn fetch(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        wanted: &[Position],
+    ) -> Result<Vec<Option<Entry>>, StreamError> {
+        let ascending = wanted.chunk_by(|a, b| a.offset < b.offset).next().unwrap_or_default();
+        let offsets: Vec<i64> = ascending.iter().take(PAGE_MAX).map(|position| position.offset).collect();
+        let page = self.page(&cursor.stream, Call::Fetch(offsets.clone())).await?;
+
+        let mut entries = page.entries.into_iter().peekable();
+        let read = offsets.into_iter().take_while(|offset| *offset < page.rest.start);
+        Ok(read.map(|offset| entries.next_if(|entry| entry.position.offset == offset)).collect())
+    }
+
+    /// Waits until the log has grown since a read has seen it, through any elections. Writes nothing; cancel safe.
+    pub async fn wait(&self, stream: &Permit<Read, Stream>, seen: Seen) -> Result<(), StreamError> {
+        self.wait_for(stream, Call::Wait { cursor: None, seen }).await
+    }
+
+    async fn wait_for(&self, stream: &Stream, call: Call) -> Result<(), StreamError> {
+        loop {
+            match self.call(stream, call.clone()).await {
+                Ok((Outcome::Woken(false), _)) | Err(StreamError::Unavailable(_)) => {}
+                woken => return woken.map(drop),
+            }
+        }
+    }
+
+    /// Deletes the oldest records, whatever cursors have read, and returns their number.
+    pub async fn trim(&self, stream: &Permit<Delete, Stream>, trim: Trim) -> Result<u64, StreamError> {
+        self.change(stream, Call::Trim(trim)).await
+    }
+
+    /// Removes single records, and returns how many there were. Kafka's clients see them until the log start passes.
+    pub async fn remove(&self, stream: &Permit<Delete, Stream>, ids: &[Id]) -> Result<u64, StreamError> {
+        let mut removed = 0;
+        for some in ids.chunks(LOOKUPS_MAX) {
+            removed += self.change(stream, Call::Remove(some.to_vec())).await?;
+        }
+        Ok(removed)
+    }
+
+    /// As [`Self::remove`], for up to a page of records that were read.
+    pub async fn erase(&self, stream: &Permit<Delete, Stream>, records: Vec<Position>) -> Result<u64, StreamError> {
+        self.change(stream, Call::Erase(records)).await
+    }
+
+    pub async fn set_last(&self, stream: &Permit<Write, Stream>, last: Last) -> Result<(), StreamError> {
+        self.change(stream, Call::SetLast(last)).await.map(drop)
+    }
+
+    async fn page(&self, stream: &Stream, call: Call) -> Result<Page, StreamError> {
+        match self.call(stream, call).await? {
+            (Outcome::Page(packed), parts) => Ok(Page::unpack(packed, &parts)),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    /// If the call had to be repeated, the count may leave out what the first attempt changed.
+    async fn change(&self, stream: &Stream, call: Call) -> Result<u64, StreamError> {
+        match self.call(stream, call).await?.0 {
+            Outcome::Changed(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn call(&self, stream: &Stream, call: Call) -> Result<(Outcome, Vec<Bytes>), StreamError> {
+        self.image.borrow().require(Level::V4)?;
+        if call.has_long_name() {
+            return Err(Refusal::LongName.into());
+        }
+
+        let until = Instant::now() + PATIENCE;
+        let mut pauses = PAUSES;
+        while Instant::now() < until {
+            if let Some(leader) = self.router.leader(stream.group()).node {
+                let answer = self.send_request(leader, stream.group(), Request::Stream(call.clone()), Vec::new());
+                match timeout(ATTEMPT, answer).await {
+                    Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
+                    Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
+                        Unserved::Again => {}
+                        Unserved::Refused(refusal) => return Err(refusal.into()),
+                        Unserved::NotPulled(why) => return Err(why.into()),
+                        Unserved::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
+                    },
+                    _ => {}
+                }
+            }
+            if self.is_over(stream.queue()) {
+                return Err(StreamError::Deleted);
+            }
+            sleep(pauses.take()).await;
+        }
+
+        match self.is_deleted_within(stream.queue(), NEWS).await {
+            true => Err(StreamError::Deleted),
+            false => Err(StreamError::Unavailable(format!("it has had no leader for {} s", PATIENCE.as_secs()))),
+        }
+    }
+}
+
+/// Half a SHA-256. Each word comes with its length, so that no two lists of words have the same bytes.
+pub fn digest(words: &[&[u8]]) -> u128 {
+    let mut hash = Sha256::new();
+    for word in words {
+        hash.update((word.len() as u64).to_be_bytes());
+        hash.update(word);
+    }
+    let whole: [u8; 32] = hash.finalize().into();
+    whole.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
+}
+
+fn unexpected(outcome: &Outcome) -> StreamError {
+    StreamError::Unavailable(format!("unexpected answer {outcome:?}"))
+}

@@ -1,0 +1,22 @@
+//! The part of a log's handle that the loops of its stream and its named cursors share.
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use super::leader::cache::Recall;
+use super::leader::jobs::Turns;
+
+#[derive(Default)]
+pub(in crate::cursors) struct NamedHandle {
+    pub turns: Turns,
+    cache: Mutex<Recall>,
+    /// Notified when a named cursor may have dead letters to send.
+    pub has_letters: Notify,
+    /// Notified when the log's need for maintenance may have changed.
+    pub needs_maintenance: Notify,
+}
+
+impl NamedHandle {
+    pub fn cache(&self) -> MutexGuard<'_, Recall> {
+        self.cache.lock()
+    }
+}

@@ -1,0 +1,193 @@
+//! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
+//! `turns`, and is answered after its commit. Keeps no state except a cache.
+pub(in crate::cursors) mod cache;
+mod cursor;
+pub(in crate::cursors) mod jobs;
+mod leases;
+mod locate;
+pub(in crate::cursors) mod maintenance;
+mod ordered;
+mod read;
+mod takes;
+mod turns;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::named::{Named, Report};
+use model::partition::PartitionMachine;
+use model::stream::{Command, Head, IdRefusal, Refusal, Reply, Rules, Usage};
+use tokio::time::timeout;
+
+use crate::cursors::{Cursors, Handle, Keep, Last, Mark, Page, Seen, Span, Start, Trim};
+use crate::peer::streams::{Call, Outcome, Unserved};
+use crate::seams::Clock;
+
+/// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
+const WAIT: Duration = Duration::from_secs(2);
+
+type Result<T> = std::result::Result<T, Unserved>;
+
+impl Handle {
+    fn machine<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
+        self.local.raft().partition(read).ok_or(Unserved::Again)
+    }
+
+    /// A deposed leader may be behind, so what it knows must not end a client's work.
+    async fn confirm(&self) -> Result<()> {
+        self.local.raft().linearize().await.map(drop).map_err(|_| Unserved::Again)
+    }
+
+    async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
+        self.confirm().await?;
+        self.machine(read)
+    }
+
+    async fn change(&self, command: Command) -> Result<Outcome> {
+        match self.of_named.turns.run(command).await? {
+            Reply::Changed(count) => Ok(Outcome::Changed(count)),
+            Reply::Claimed(claimed) => Ok(Outcome::Claimed(claimed, None)),
+        }
+    }
+
+    /// Waits until the log has grown since `seen`; or until the cursor has a due message, or unread ones and something
+    /// has happened since.
+    async fn wait(&self, cursor: Option<&str>, seen: Seen, clock: &dyn Clock) -> Result<Outcome> {
+        let until_news = |machine: &PartitionMachine| {
+            let Some(name) = cursor else {
+                return Some(if machine.next_offset() > seen.next { Duration::ZERO } else { WAIT });
+            };
+            let (_, cursor) = machine.stream().cursor(name)?;
+            let has_unread = cursor.credit() > 0 && cursor.unread(machine.extent()).next().is_some();
+            if machine.applied().0 > seen.applied && has_unread {
+                return Some(Duration::ZERO);
+            }
+            Some(leases::until_due(cursor, machine, clock.wall_ms()).unwrap_or(WAIT))
+        };
+
+        let mut news = self.local.news();
+        let waiting = async {
+            while self.is_open() {
+                match self.machine(until_news)? {
+                    Some(Duration::ZERO) => return Ok(()),
+                    Some(pause) => {
+                        timeout(pause, news.changed()).await.unwrap_or(Ok(())).map_err(|_| Unserved::Again)?
+                    }
+                    None => return self.confirmed(until_news).await?.map(drop).ok_or(Refusal::NoCursor.into()),
+                }
+            }
+            Err(Unserved::Again)
+        };
+        if let Ok(woken) = timeout(WAIT, waiting).await {
+            return woken.map(|()| Outcome::Woken(true));
+        }
+
+        // No entry tells an ordered cursor that the node's budget lets it look further ahead; only a take finds out.
+        let is_blocked = |machine: &PartitionMachine| {
+            cursor.and_then(|name| machine.stream().cursor(name)).is_some_and(|(_, cursor)| {
+                cursor.rules().ordered_by.is_some() && cursor.unread(machine.extent()).next().is_some()
+            })
+        };
+        self.machine(is_blocked).map(Outcome::Woken)
+    }
+}
+
+fn seen(machine: &PartitionMachine) -> Seen {
+    Seen { next: machine.next_offset(), applied: machine.applied().0 }
+}
+
+fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
+    let (packed, parts) = page.pack();
+    (Outcome::Page(packed), parts)
+}
+
+impl Cursors {
+    pub(in crate::cursors) async fn serve_call(&self, handle: &Handle, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
+        if !handle.is_open() {
+            return Err(Unserved::Again);
+        }
+        let outcome = match call {
+            Call::Read(span) => return self.read_here(handle, span).await.map(packed),
+            Call::Fetch(offsets) => return self.fetch_here(handle, &offsets).await.map(packed),
+            Call::Search(span, pattern) => return self.search_here(handle, span, &pattern).await.map(packed),
+            Call::Cursor(name, call) => return self.serve_cursor(handle, &name, call).await,
+
+            Call::Describe => {
+                Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.extent())).await?)
+            }
+            Call::Usage => Outcome::Usage(Report(self.usage_here(handle).await?)),
+            Call::Cursors => {
+                let views = handle.confirmed(|machine| {
+                    let stream = machine.stream();
+                    stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.extent())).collect()
+                });
+                Outcome::Cursors(Report(views.await?))
+            }
+            Call::Wait { cursor, seen } => {
+                cursor.iter().for_each(|name| handle.note_use(name, WAIT));
+                handle.wait(cursor.as_deref(), seen, self.clock().as_ref()).await?
+            }
+
+            Call::Trim(trim) => self.trim_here(handle, trim).await?,
+            Call::Remove(ids) => handle.change(Command::Remove(self.positions(handle, &ids).await?)).await?,
+            Call::Erase(records) => handle.change(Command::Remove(records)).await?,
+            Call::SetLast(last) => self.set_last_here(handle, last).await?,
+            Call::Open { name, token, from } => self.open_here(handle, name, token, from, Rules::default()).await?,
+            Call::OpenWith { name, token, from, rules } => self.open_here(handle, name, token, from, rules.0).await?,
+        };
+        Ok((outcome, Vec::new()))
+    }
+
+    async fn usage_here(&self, handle: &Handle) -> Result<Usage> {
+        let read = |machine: &PartitionMachine| (machine.stream().usage(machine.extent()), machine.max_timestamp().0);
+        let (usage, newest_ms) = handle.confirmed(read).await?;
+        // A busy stream may be trimmed faster than its first record is read.
+        let first_ms = self.0.log.timestamp_at(&handle.local, usage.view.start).await.unwrap_or_default();
+        Ok(Usage { first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
+    }
+
+    async fn trim_here(&self, handle: &Handle, trim: Trim) -> Result<Outcome> {
+        let extent = handle.machine(PartitionMachine::extent)?;
+        let end = trim.as_of.map_or(extent.next, |end| end.min(extent.next));
+        let wanted = match trim.keep {
+            Keep::Newest(count) => {
+                handle.machine(|machine| machine.stream().back_from(end, count, machine.extent()))?
+            }
+            Keep::From(id) => self.locate(handle, Mark::Id(id)).await?.min(end),
+        };
+
+        let limited = trim.limit.map_or(wanted, |limit| wanted.min(extent.start.saturating_add_unsigned(limit)));
+        let block = i64::try_from(trim.block).unwrap_or(i64::MAX).max(1);
+        let before = if limited == end { end } else { limited - limited % block };
+        if before <= extent.start && handle.queue.is_own_stream() {
+            return Ok(Outcome::Changed(0));
+        }
+        handle.change(Command::Trim { before }).await
+    }
+
+    async fn set_last_here(&self, handle: &Handle, last: Last) -> Result<Outcome> {
+        let view = handle.confirmed(|machine| machine.stream().view(machine.extent())).await?;
+        let newest = Span { backwards: true, ..Span::tail(Mark::START, 1) };
+        if self.read_here(handle, newest).await?.entries.first().is_some_and(|top| top.position.id > last.id) {
+            return Err(Refusal::Id(IdRefusal::NotGreater).into());
+        }
+
+        let added = i64::try_from(last.added.unwrap_or(view.added)).unwrap_or(i64::MAX);
+        let last_removed = last.removed.unwrap_or(view.last_removed);
+        let head = Head { last: last.id, last_removed, added_before: added - view.next };
+        handle.change(Command::SetHead { head, checked: view.next }).await
+    }
+
+    async fn open_here(&self, handle: &Handle, name: String, token: u64, from: Start, rules: Rules) -> Result<Outcome> {
+        let max = self.config().limits.cursors_max;
+        let of =
+            |local: &crate::router::LocalPartition| local.raft().partition(|machine| machine.stream().cursor_count());
+        let is_new = handle.machine(|machine| machine.stream().cursor(&name).is_none())?;
+        if is_new && self.router.locals().iter().filter_map(|local| of(local)).sum::<usize>() >= max {
+            return Err(Unserved::CursorsMax(max));
+        }
+
+        let start = self.start_at(handle, from).await?;
+        handle.change(Command::Open { name, token, start, rules: Named(rules) }).await
+    }
+}

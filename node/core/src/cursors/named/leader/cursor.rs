@@ -1,0 +1,196 @@
+//! Answers the calls for one named cursor of a log that is led here. Invariant: a call that would change nothing
+//! writes nothing, so a polled log can sleep.
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use model::named::Report;
+use model::partition::PartitionMachine;
+use model::planted::{self, Bug};
+use model::stream::{self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Refusal, Reply};
+
+use super::{Result, packed};
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{Claim, Claimable, Cursors, Handle, PendingQuery};
+use crate::peer::streams::{CursorCall, Outcome, Unserved};
+
+impl Handle {
+    async fn find(&self, name: &str) -> Result<CursorRef> {
+        let find = |machine: &PartitionMachine| machine.stream().cursor(name).map(|(which, _)| which);
+        match self.machine(find)? {
+            Some(which) => Ok(which),
+            None => self.confirmed(find).await?.ok_or(Refusal::NoCursor.into()),
+        }
+    }
+
+    /// If the cursor has just been closed, the next attempt says so, or finds its successor.
+    pub(super) fn named<R>(&self, which: CursorRef, read: impl FnOnce(&Cursor, &PartitionMachine) -> R) -> Result<R> {
+        self.machine(|machine| Some(read(machine.stream().cursor_at(which)?, machine)))?.ok_or(Unserved::Again)
+    }
+
+    pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
+        self.of_named.cache().seen_ms.insert((which.born, consumer), now_ms);
+    }
+
+    pub(super) async fn close(&self, which: CursorRef) -> Result<Outcome> {
+        let closed = self.change(Command::Change(which, Change::Close)).await;
+        self.of_named.cache().seen_ms.retain(|(born, _), _| *born != which.born);
+        closed
+    }
+
+    /// For a change that may make messages unread which the cursor's filter has not seen.
+    async fn start_anew(&self, which: CursorRef, change: Change) -> Result<Outcome> {
+        let changed = self.change(Command::Change(which, change)).await;
+        self.of_named.cache().sifted.remove(&which.born);
+        changed
+    }
+
+    fn consumers(&self, which: CursorRef, after: Option<String>) -> Result<Vec<ConsumerView>> {
+        let mut page: Vec<ConsumerView> = self.named(which, |cursor, _| {
+            cursor
+                .consumers()
+                .skip_while(|one| after.as_ref().is_some_and(|after| one.name <= *after))
+                .take(PAGE_MAX)
+                .collect()
+        })?;
+        let recall = self.of_named.cache();
+        for consumer in &mut page {
+            let asked = recall.seen_ms.get(&(which.born, consumer.name.clone()));
+            consumer.seen_ms = consumer.seen_ms.max(asked.copied().unwrap_or(i64::MIN));
+        }
+        Ok(page)
+    }
+}
+
+impl Cursors {
+    pub(super) async fn serve_cursor(
+        &self,
+        handle: &Handle,
+        name: &str,
+        call: CursorCall,
+    ) -> Result<(Outcome, Vec<Bytes>)> {
+        if matches!(call, CursorCall::Describe | CursorCall::Consumers { .. } | CursorCall::Pending(_)) {
+            handle.confirm().await?;
+        }
+        let which = handle.find(name).await?;
+        let change = |change| handle.change(Command::Change(which, change));
+
+        let outcome = match call {
+            CursorCall::Take { take, token } => {
+                return handle.of_named.turns.take(which, take, None, token).await.map(packed);
+            }
+            CursorCall::Pull { pull, token } => {
+                handle.note_use(name, Duration::ZERO);
+                return self.pull_here(handle, which, pull, token).await;
+            }
+            CursorCall::Settle(receipts) => {
+                handle.note_use(name, Duration::ZERO);
+                handle.settle(which, receipts).await.map(|_| Outcome::Changed(0))?
+            }
+            CursorCall::Skip(ranges) => change(Change::Skip(ranges)).await?,
+            CursorCall::Claim { claim, token } => self.claim_here(handle, which, claim, token).await?,
+            CursorCall::Accept(ids) if planted::is(Bug::AcceptedBeforeCommit) => {
+                change(Change::Accept(ids)).now_or_never().unwrap_or(Ok(Outcome::Changed(1)))?
+            }
+            CursorCall::Accept(ids) => change(Change::Accept(ids)).await?,
+
+            CursorCall::Describe => Outcome::Cursors(Report(vec![self.view_here(handle, which).await?])),
+            CursorCall::Consumers { after } => Outcome::Consumers(handle.consumers(which, after)?),
+            CursorCall::Pending(query) => {
+                Outcome::Pending(handle.named(which, |cursor, _| pending(cursor, &query, self.clock().wall_ms()))?)
+            }
+
+            CursorCall::Seek(to) => handle.start_anew(which, Change::Seek(self.start_at(handle, to).await?)).await?,
+            CursorCall::SetRules { born, rules } => {
+                handle.start_anew(CursorRef { born, ..which }, Change::Configure(rules)).await?
+            }
+            CursorCall::Revive(count) => change(Change::Revive(count)).await?,
+            CursorCall::Configure(changes) => {
+                handle.of_named.turns.configure(which, changes).await?;
+                Outcome::Changed(0)
+            }
+            CursorCall::AddConsumer(consumer) => change(Change::AddConsumer(consumer)).await?,
+            // Until the commit, an empty take notes its consumer again.
+            CursorCall::RemoveConsumer(consumer) => {
+                let removed = change(Change::RemoveConsumer(consumer.clone())).await;
+                handle.of_named.cache().seen_ms.remove(&(which.born, consumer));
+                removed?
+            }
+            CursorCall::Close { born } => handle.close(CursorRef { born, ..which }).await?,
+        };
+        Ok((outcome, Vec::new()))
+    }
+
+    async fn claim_here(&self, handle: &Handle, which: CursorRef, claim: Claim, token: u64) -> Result<Outcome> {
+        // A consumer that starts again relies on getting all that it owns.
+        if claim.terms.own_only {
+            handle.confirm().await?;
+        }
+        let now_ms = self.clock().wall_ms();
+        let (messages, next) = match &claim.of {
+            Claimable::Ids(ids) => (self.owned(handle, which, ids, claim.terms.force).await?, None),
+            Claimable::Scan { .. } => {
+                handle.named(which, |cursor, machine| scan(cursor, machine, &claim, token, now_ms))?
+            }
+        };
+
+        let Claim { consumer, terms, .. } = claim;
+        if messages.is_empty()
+            && handle.named(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
+        {
+            handle.see(which, consumer, now_ms);
+            return Ok(Outcome::Claimed(Claimed::default(), next));
+        }
+
+        let command = Command::Change(which, Change::Claim(stream::Claim { consumer, token, messages, terms }));
+        let Reply::Claimed(claimed) = handle.of_named.turns.run(command).await? else { return Err(Unserved::Again) };
+        if handle.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
+            handle.of_named.has_letters.notify_one();
+        }
+        Ok(Outcome::Claimed(claimed, next))
+    }
+
+    /// The positions of those ids that are pending; with `force` also of those that have a record.
+    async fn owned(&self, handle: &Handle, which: CursorRef, ids: &[Id], force: bool) -> Result<Vec<Position>> {
+        let mut positions = Vec::new();
+        for &id in ids {
+            match handle.named(which, |cursor, _| cursor.owner(id).map(|owner| owner.offset))? {
+                Some(offset) => positions.push(Position { offset, id }),
+                None if force => positions.extend(self.positions(handle, &[id]).await?),
+                None => {}
+            }
+        }
+        Ok(positions)
+    }
+}
+
+fn pending(cursor: &Cursor, query: &PendingQuery, now_ms: i64) -> Vec<stream::Pending> {
+    let within = cursor.owners(query.consumer.as_deref(), query.from).take_while(|(id, _)| *id <= query.to);
+    let idle = within.filter(|(_, owner)| owner.idle_ms(now_ms) >= query.min_idle_ms);
+    idle.take(query.count.min(PAGE_MAX)).map(|(id, owner)| cursor.pending(id, owner)).collect()
+}
+
+/// The messages that a scanning claim would change, and the id at which the scan goes on.
+fn scan(
+    cursor: &Cursor,
+    machine: &PartitionMachine,
+    claim: &Claim,
+    token: u64,
+    now_ms: i64,
+) -> (Vec<Position>, Option<Id>) {
+    let Claimable::Scan { from, count, looks } = claim.of else { return (Vec::new(), None) };
+    // A repeated claim gets the messages of its first attempt, so it must not move the scan past others.
+    let looks = if cursor.knows(token) { 0 } else { looks };
+    let only = claim.terms.own_only.then_some(claim.consumer.as_str());
+
+    let mut messages = Vec::new();
+    for (looked, (id, owner)) in cursor.owners(only, from).enumerate() {
+        if looked >= looks || messages.len() >= count.min(PAGE_MAX) {
+            return (messages, Some(id));
+        }
+        if owner.idle_ms(now_ms) >= claim.terms.min_idle_ms || !machine.stream().has(owner.offset, machine.extent()) {
+            messages.push(Position { offset: owner.offset, id });
+        }
+    }
+    (messages, None)
+}

@@ -1,0 +1,219 @@
+//! Answers the calls for a cursor with leases. Before a pull the leader sifts unread records through the cursor's
+//! filter, and retires the due messages that cannot be delivered again. Invariant: sifting makes counts exact and
+//! takes cheap, but no delivery relies on it, since each take applies the filter again.
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::cursor::ackset::Ranges;
+use model::partition::{Extent, PartitionMachine};
+use model::stream::{Change, Command, Cursor, CursorRef, CursorView, Id, Receipt, Refusal, Reply, Verdict};
+use tokio::time::Instant;
+
+use super::Result;
+use crate::cursors::page::{PAGE_BYTES, PAGE_MAX};
+use crate::cursors::{Cursors, Delivery, Entry, Handle, Leased, NotPulled, digest};
+use crate::peer::streams::{Outcome, Packed, Pull, Unserved};
+
+/// How long one call sifts. The gateway's next attempt goes on.
+const SIFTING: Duration = Duration::from_secs(1);
+/// The due messages that a pull looks at, unless it asks for more.
+const RETIRED_MIN: usize = 64;
+
+impl Handle {
+    /// Keeps a cursor from expiring for its own time after `more`.
+    pub(super) fn note_use(&self, cursor: &str, more: Duration) {
+        let expiring = self.machine(|machine| {
+            let (which, cursor) = machine.stream().cursor(cursor)?;
+            cursor.leases()?.expires_ms.map(|_| which.born)
+        });
+        if let Ok(Some(born)) = expiring {
+            let until = Instant::now() + more;
+            self.of_named.cache().used.entry(born).and_modify(|used| *used = until.max(*used)).or_insert(until);
+        }
+    }
+
+    /// Returns the offsets of the messages that have died for their deliveries.
+    pub(super) async fn settle(&self, which: CursorRef, receipts: Vec<Receipt>) -> Result<Vec<i64>> {
+        if receipts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Reply::Claimed(dead) = self.of_named.turns.run(Command::Change(which, Change::Settle(receipts))).await?
+        else {
+            return Err(Unserved::Again);
+        };
+        if self.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
+            self.of_named.has_letters.notify_one();
+        }
+        Ok(dead.messages.into_iter().map(|message| message.offset).collect())
+    }
+
+    /// Whether a record passes the cursor's filter.
+    pub(super) fn passes(&self, patterns: &[String], entry: &Entry) -> bool {
+        if patterns.is_empty() {
+            return true;
+        }
+        let subject = entry.subject(&self.queue.name);
+        patterns.iter().any(|pattern| model::subject::matches(pattern, &subject))
+    }
+}
+
+/// How long it is until a message is due; `None` without pending ones.
+pub(super) fn until_due(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<Duration> {
+    let (first_ms, _) = cursor.due_between()?;
+    let is_due = cursor.due(now_ms, machine.extent()).chain(orphans(cursor, machine)).next().is_some();
+    Some(if is_due { Duration::ZERO } else { Duration::from_millis(first_ms.abs_diff(now_ms)) })
+}
+
+/// The pending offsets whose record is gone, once they keep further messages from being handed out.
+fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterator<Item = i64> + 'a {
+    let pending = cursor.owners(None, Id::ZERO).take(if cursor.credit() == 0 { PAGE_MAX } else { 0 });
+    pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.extent()))
+}
+
+/// The next unread offsets of `within` that have a record, and the unread ranges that hold them.
+fn unsifted(cursor: &Cursor, machine: &PartitionMachine, within: Extent) -> (Vec<i64>, Vec<(i64, i64)>) {
+    let unread = cursor.unread(within).map(|(from, to)| (from, to.min(within.next))).take_while(|(from, to)| from < to);
+    let ranges: Vec<(i64, i64)> = unread.take(PAGE_MAX).collect();
+    let present = ranges.iter().flat_map(|(from, to)| machine.stream().present(*from, *to));
+    (present.flat_map(|(from, to)| from..to).take(PAGE_MAX).collect(), ranges)
+}
+
+/// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
+fn without(ranges: &[(i64, i64)], offsets: impl Iterator<Item = i64>, end: i64) -> Ranges {
+    let mut offsets = offsets.peekable();
+    let mut left = Vec::new();
+    for &(mut from, to) in ranges {
+        while let Some(offset) = offsets.next_if(|offset| *offset < to) {
+            left.push((from, offset));
+            from = offset + 1;
+        }
+        left.push((from, to.min(end)));
+    }
+    Ranges::of(left)
+}
+
+impl Cursors {
+    /// Skips unread records that the cursor's filter does not pass, until more than `wanted` are known to pass or the
+    /// log's present end is reached. Returns that end, which the count of unread messages is true for.
+    pub(super) async fn sift(&self, handle: &Handle, which: CursorRef, wanted: u64, until: Instant) -> Result<i64> {
+        let (patterns, end) =
+            handle.named(which, |cursor, machine| (cursor.filter().to_vec(), machine.next_offset()))?;
+        if patterns.is_empty() {
+            return Ok(i64::MAX);
+        }
+
+        loop {
+            let sifted = handle.of_named.cache().sifted.get(&which.born).copied().unwrap_or(0);
+            let (offsets, ranges) = handle.named(which, |cursor, machine| {
+                let is_enough = cursor.unread_before(sifted, machine.stream(), machine.extent()) > wanted;
+                let within = Extent { start: sifted.max(machine.log_start()), next: end };
+                if is_enough { Default::default() } else { unsifted(cursor, machine, within) }
+            })?;
+            let Some(&(_, ranges_end)) = ranges.last() else { return Ok(end) };
+            if Instant::now() >= until {
+                return Err(Unserved::Again);
+            }
+
+            let fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
+            let page_end = offsets.get(PAGE_MAX - 1).map(|last| last + 1);
+            let upto = fetched.stopped_at.or(page_end).unwrap_or(ranges_end);
+            let passing = fetched.entries.iter().filter(|entry| handle.passes(&patterns, entry));
+            let skipped = without(&ranges, passing.map(|entry| entry.position.offset), upto);
+            if handle.named(which, |cursor, _| cursor.filter() != patterns)? {
+                return Err(Unserved::Again);
+            }
+            if skipped != Ranges::default() {
+                handle.of_named.turns.run(Command::Change(which, Change::Skip(skipped))).await?;
+            }
+            handle.of_named.cache().sifted.insert(which.born, upto);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<CursorView> {
+        // A client waits for as many messages as it is told of, so none that is too old may count.
+        let _or_later = Box::pin(self.trim_by_age(handle)).await;
+        // A cursor that is too full to skip must still be seen, and closed.
+        let sifted = self.sift(handle, which, PAGE_MAX as u64, Instant::now() + SIFTING).await;
+        let end = sifted.or_else(|error| {
+            let sifted = handle.of_named.cache().sifted.get(&which.born).copied().unwrap_or(0);
+            let is_known = |cursor: &Cursor, machine: &PartitionMachine| {
+                cursor.unread_before(sifted, machine.stream(), machine.extent()) > 0
+            };
+            if error != Unserved::Again || handle.named(which, is_known)? { Ok(i64::MAX) } else { Err(error) }
+        })?;
+
+        handle.named(which, |cursor, machine| {
+            let view = cursor.view(machine.stream(), machine.extent());
+            let unread = cursor.unread_before(end, machine.stream(), machine.extent());
+            CursorView { unread: unread.min(view.unread), ..view }
+        })
+    }
+
+    pub(super) async fn pull_here(
+        &self,
+        handle: &Handle,
+        which: CursorRef,
+        pull: Pull,
+        token: u64,
+    ) -> Result<(Outcome, Vec<Bytes>)> {
+        let Pull { take, fit, note } = pull;
+        let now_ms = self.clock().wall_ms();
+        let (is_as_known, retired) = handle.named(which, |cursor, machine| {
+            let is_as_known = cursor.leases().is_some_and(|leases| digest(&[leases.note.as_bytes()]) == note);
+            // A repeated pull must get the messages of its first attempt.
+            let count = if cursor.knows(token) { 0 } else { take.count.clamp(RETIRED_MIN, PAGE_MAX) };
+            (is_as_known, retired(cursor, machine, now_ms, count))
+        })?;
+        if !is_as_known {
+            return Err(NotPulled::Reconfigured.into());
+        }
+
+        if !retired.is_empty() {
+            let leased = Leased { dead: handle.settle(which, retired).await?, ..Leased::default() };
+            return Ok((Outcome::Pulled(Packed { left: 1, ..Packed::default() }, leased), Vec::new()));
+        }
+
+        let end = match self.sift(handle, which, take.count.min(PAGE_MAX) as u64, Instant::now() + SIFTING).await {
+            // Only delivering the due messages again can make room.
+            Err(Unserved::Refused(Refusal::LogFull | Refusal::CursorFull)) => i64::MAX,
+            end => end?,
+        };
+        let mut page = handle.of_named.turns.take(which, take, Some(fit), token).await?;
+        let leased = handle.named(which, |cursor, machine| {
+            let delivery = |entry: &Entry| {
+                let offset = entry.position.offset;
+                Some(Delivery { count: cursor.leased(offset)?.1.deliveries, sequence: cursor.lease(offset)?.sequence })
+            };
+            // An acknowledgement of an earlier delivery may have come meanwhile.
+            page.entries.retain(|entry| delivery(entry).is_some());
+            let deliveries = page.entries.iter().filter_map(delivery).collect();
+            let unread = cursor.unread_before(end, machine.stream(), machine.extent());
+            Leased { deliveries, unread, dead: Vec::new() }
+        })?;
+        let (packed, parts) = page.pack();
+        Ok((Outcome::Pulled(packed, leased), parts))
+    }
+}
+
+/// The verdicts for those of the first `count` due messages that have had all their deliveries, and for orphans.
+fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
+    let due = cursor.due(now_ms, machine.extent()).take(count).filter_map(|offset| cursor.leased(offset));
+    let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
+    spent
+        .chain(orphans(cursor, machine).take(count).filter_map(|offset| cursor.leased(offset)))
+        .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict: Verdict::Retire })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unread_offsets_that_were_read_and_do_not_pass_are_skipped() {
+        let skipped = without(&[(0, 4), (6, 7), (9, 20), (30, 40)], [1, 2, 6, 10].into_iter(), 15);
+        assert_eq!(skipped.within(40), Some(vec![(0, 1), (3, 4), (9, 10), (11, 15)]));
+        assert_eq!(without(&[(5, 7)], [5, 6].into_iter(), 7), Ranges::default());
+    }
+}

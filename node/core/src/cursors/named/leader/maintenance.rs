@@ -1,0 +1,202 @@
+//! What the leader of a log does unasked: gives a stream its rules, trims it by age, closes cursors that nobody uses,
+//! sifts for those with a filter, and offers those that push. A log that needs none of this costs nothing.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use model::GroupId;
+use model::named::Named;
+use model::stream::{Command, CursorRef, Until};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::Result;
+use crate::cursors::{Cursors, Handle, Mark};
+use crate::peer::streams::Unserved;
+use crate::peer::subjects::{Interest, Role, Source};
+
+/// The least time between two rounds, unless a cursor comes or goes; and the most that a round sifts.
+const REST: Duration = Duration::from_millis(250);
+/// The most time between two rounds, since the wall clock may be set.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The cursors that push to a subject, of the logs that are led here.
+pub type Offers = BTreeMap<GroupId, Arc<BTreeSet<Interest>>>;
+
+/// One log's offers, until this is dropped.
+struct Offered<'a> {
+    all: &'a watch::Sender<Offers>,
+    log: GroupId,
+    own: Arc<BTreeSet<Interest>>,
+}
+
+impl Offered<'_> {
+    fn replace(&mut self, offers: BTreeSet<Interest>) {
+        if *self.own == offers {
+            return;
+        }
+        let before = std::mem::replace(&mut self.own, Arc::new(offers));
+        self.all.send_modify(|all| {
+            if !self.own.is_empty() {
+                all.insert(self.log, self.own.clone());
+            // The loop that follows this one may have begun already.
+            } else if all.get(&self.log).is_some_and(|known| Arc::ptr_eq(known, &before)) {
+                all.remove(&self.log);
+            }
+        });
+    }
+}
+
+impl Drop for Offered<'_> {
+    fn drop(&mut self) {
+        self.replace(BTreeSet::new());
+    }
+}
+
+impl Handle {
+    fn offers(&self) -> BTreeSet<Interest> {
+        let offers = self.machine(|machine| {
+            let pushing = machine.stream().cursors().filter_map(|(which, cursor)| {
+                let subject = cursor.leases()?.pushes_to.clone()?;
+                let source =
+                    Source { stream: self.queue.name.clone(), cursor: cursor.name().to_owned(), born: which.born };
+                Some(Interest { vhost: self.queue.vhost.clone(), subject, role: Role::Source(source) })
+            });
+            pushing.collect()
+        });
+        offers.unwrap_or_default()
+    }
+
+    /// Closes the cursors that have expired, and returns when the next may. Pending messages and waiting dead letters
+    /// keep a cursor in use, and so does the start of this leader.
+    async fn expire(&self, now_ms: i64) -> Result<Duration> {
+        let expiring: Vec<(CursorRef, Duration, Duration)> = self.machine(|machine| {
+            let expiring = machine.stream().cursors().filter_map(|(which, cursor)| {
+                let leased_ms = cursor.due_between().map_or(0, |(_, last_ms)| last_ms.saturating_sub(now_ms));
+                let busy = if cursor.set().counts(0).dead_pending > 0 { PAUSE_MAX } else { millis(leased_ms) };
+                Some((which, millis(cursor.leases()?.expires_ms?), busy))
+            });
+            expiring.collect()
+        })?;
+
+        let mut pause = PAUSE_MAX;
+        for (which, after, busy) in expiring {
+            let used = *self.of_named.cache().used.entry(which.born).or_insert_with(Instant::now);
+            match (used + after).saturating_duration_since(Instant::now()).max(busy) {
+                Duration::ZERO => drop(self.close(which).await?),
+                left => pause = pause.min(left),
+            }
+        }
+        Ok(pause)
+    }
+
+    /// The cursors with leases. What the leader recalls of closed ones is dropped.
+    fn leasing(&self) -> Vec<CursorRef> {
+        let leasing = self.machine(|machine| {
+            machine.stream().cursors().filter(|(_, cursor)| cursor.leases().is_some()).map(|(which, _)| which).collect()
+        });
+        let leasing: Vec<CursorRef> = leasing.unwrap_or_default();
+        let born: BTreeSet<u64> = leasing.iter().map(|which| which.born).collect();
+        let mut recall = self.of_named.cache();
+        recall.used.retain(|of, _| born.contains(of));
+        recall.sifted.retain(|of, _| born.contains(of));
+        leasing
+    }
+}
+
+impl Cursors {
+    pub fn offers(&self) -> watch::Receiver<Offers> {
+        self.0.offers.subscribe()
+    }
+
+    /// Never returns. The leader wakes this loop when it opens, and so does a change of rules or cursors.
+    pub(in crate::cursors) async fn do_chores(self, handle: Arc<Handle>) {
+        let mut offered = Offered { all: &self.0.offers, log: handle.local.group(), own: Arc::default() };
+        let mut news = handle.local.news();
+        loop {
+            let is_leading = handle.open.load(Ordering::Acquire);
+            offered.replace(if is_leading { handle.offers() } else { BTreeSet::new() });
+            let round = if is_leading { Box::pin(self.round_of_chores(&handle)).await } else { Ok(None) };
+
+            let due = async {
+                match round {
+                    Ok(None) => std::future::pending().await,
+                    Ok(Some(pause)) => {
+                        tokio::time::sleep(REST).await;
+                        drop(timeout(pause.saturating_sub(REST), news.changed()).await);
+                    }
+                    Err(_) => tokio::time::sleep(REST).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = handle.of_named.needs_maintenance.notified() => {}
+                () = due => {}
+            }
+        }
+    }
+
+    /// Returns when the next round is due if the log stays as it is; `None` if the log has no chores.
+    async fn round_of_chores(&self, handle: &Handle) -> Result<Option<Duration>> {
+        self.give_rules(handle).await?;
+        let keeping = self.image().subject_stream(&handle.queue).map(|stream| stream.keeping).unwrap_or_default();
+        let mut leasing = handle.leasing();
+        if leasing.is_empty() && keeping.age_ms.is_none() {
+            return Ok(None);
+        }
+
+        let mut pause = handle.expire(self.clock().wall_ms()).await?.min(self.trim_by_age(handle).await?);
+
+        // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
+        let wanted = if keeping.until == Until::Unwanted { u64::MAX } else { 0 };
+        let until = Instant::now() + REST;
+        leasing.sort_by_cached_key(|which| handle.of_named.cache().sifted.get(&which.born).copied());
+        for which in leasing {
+            if self.sift(handle, which, wanted, until).await.is_err() {
+                pause = REST;
+            }
+        }
+        Ok(Some(pause))
+    }
+
+    /// The rules that the image has for the stream, if they are newer than the log's.
+    pub(in crate::cursors) fn newer_rules(&self, handle: &Handle) -> Option<Command> {
+        let keeping = self.image.borrow().subject_stream(&handle.queue)?.keeping;
+        let version = handle.machine(|machine| machine.stream().keeping().version).ok()?;
+        (version < keeping.version).then_some(Command::Keep(Named(keeping)))
+    }
+
+    pub(in crate::cursors) async fn give_rules(&self, handle: &Handle) -> Result<()> {
+        match self.newer_rules(handle) {
+            Some(command) => handle.of_named.turns.run(command).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns when the oldest record that stays will be too old.
+    pub(super) async fn trim_by_age(&self, handle: &Handle) -> Result<Duration> {
+        let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.keeping.age_ms);
+        let Some(age_ms) = age_ms else { return Ok(PAUSE_MAX) };
+        let start = handle.machine(|machine| machine.log_start())?;
+        let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, start).await.map_err(|_| Unserved::Again)? else {
+            return Ok(PAUSE_MAX);
+        };
+        let kept_ms = self.clock().wall_ms().saturating_sub(age_ms);
+        if oldest_ms >= kept_ms {
+            return Ok(millis(oldest_ms - kept_ms + 1));
+        }
+
+        let needed = handle.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
+        let before = self.locate(handle, Mark::TimeMs(kept_ms)).await?.min(needed);
+        if before <= start {
+            return Ok(PAUSE_MAX);
+        }
+        handle.of_named.turns.run(Command::Trim { before }).await?;
+        Ok(Duration::ZERO)
+    }
+}
+
+fn millis(count: i64) -> Duration {
+    Duration::from_millis(count.clamp(0, model::limits::QUEUE_MS_MAX).unsigned_abs())
+}

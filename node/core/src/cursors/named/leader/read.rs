@@ -1,0 +1,108 @@
+//! Reads pages of a log that is led here, forwards and backwards. Removed records are left out.
+use std::ops::Range;
+
+use model::subject;
+
+use super::{Result, seen};
+use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
+use crate::cursors::{Cursors, Handle, Mark, Page, Span, digest};
+use crate::peer::streams::Unserved;
+
+impl Cursors {
+    pub(super) async fn read_here(&self, handle: &Handle, span: Span) -> Result<Page> {
+        if span.confirmed {
+            handle.confirm().await?;
+        }
+        // Whatever is appended from here on wakes the reader.
+        let seen = handle.machine(seen)?;
+        let from = self.locate(handle, span.from).await?;
+        let to = self.locate(handle, span.to).await?.max(from);
+
+        let count = span.count.min(PAGE_MAX);
+        let (entries, rest) = match span.backwards {
+            false => {
+                let Fetched { entries, stopped_at } = self.first_of(handle, from..to, count).await?;
+                (entries, stopped_at.unwrap_or(to)..to)
+            }
+            true => {
+                let Fetched { entries, stopped_at } = self.last_of(handle, from..to, count).await?;
+                (entries, from..stopped_at.unwrap_or(from))
+            }
+        };
+
+        if let Some(last) = entries.last() {
+            handle.of_named.cache().note_end(last.position);
+        }
+        let left = handle.machine(|machine| machine.stream().count(rest.start.max(machine.log_start()), rest.end))?;
+        Ok(Page { entries, rest, left, seen })
+    }
+
+    /// The index knows the records of a subject. For a wildcard, and without an index, a page of all records is read.
+    pub(super) async fn search_here(&self, handle: &Handle, span: Span, pattern: &str) -> Result<Page> {
+        if span.confirmed {
+            handle.confirm().await?;
+        }
+        let seen = handle.machine(seen)?;
+        // The end is open, or a key whose record is just being replaced would seem to have none.
+        let end = if span.to == Mark::END { i64::MAX } else { self.locate(handle, span.to).await? };
+        let within = self.locate(handle, span.from).await?..end;
+        let key = Some(digest(&[pattern.as_bytes()])).filter(|_| !subject::has_wildcard(pattern));
+        let known: Option<Vec<i64>> = handle.machine(|machine| {
+            let offsets = machine.stream().offsets_of(key?, machine.extent())?.filter(|at| within.contains(at));
+            let count = span.count.clamp(1, PAGE_MAX);
+            Some(if span.backwards { offsets.rev().take(count).collect() } else { offsets.take(count).collect() })
+        })?;
+
+        let Some(mut offsets) = known else {
+            let mut page = self.read_here(handle, Span { confirmed: false, ..span }).await?;
+            page.entries.retain(|entry| subject::matches(pattern, &entry.subject(&handle.queue.name)));
+            return Ok(page);
+        };
+        // Fewer records are tried until they fit into one page.
+        while let Some(&last) = offsets.last() {
+            let mut ascending = offsets.clone();
+            ascending.sort_unstable();
+            let Fetched { entries, stopped_at } = self.entries(&handle.local, &ascending, PAGE_BYTES).await?;
+            if stopped_at.is_some() {
+                offsets.truncate(offsets.len().div_ceil(2));
+            } else if entries.len() < offsets.len() {
+                // A record was replaced during the read, and its successor must not be missed.
+                return Err(Unserved::Again);
+            } else {
+                let rest = if span.backwards { within.start..last } else { last + 1..within.end };
+                return Ok(Page { entries, rest, left: 1, seen });
+            }
+        }
+        Ok(Page { entries: Vec::new(), rest: within.end..within.end, left: 0, seen })
+    }
+
+    async fn first_of(&self, handle: &Handle, range: Range<i64>, count: usize) -> Result<Fetched> {
+        let mut wanted: Vec<i64> = handle.machine(|machine| {
+            machine.stream().present(range.start, range.end).flat_map(|(from, to)| from..to).take(count + 1).collect()
+        })?;
+        let beyond = if wanted.len() > count { wanted.pop() } else { None };
+
+        let fetched = self.entries(&handle.local, &wanted, PAGE_BYTES).await?;
+        Ok(Fetched { stopped_at: fetched.stopped_at.or(beyond), ..fetched })
+    }
+
+    /// The records ascend, and the read stops at the offset of the earliest. The log can only be read forwards, so
+    /// fewer records are tried until they fit into one page.
+    async fn last_of(&self, handle: &Handle, range: Range<i64>, mut count: usize) -> Result<Fetched> {
+        loop {
+            let first =
+                handle.machine(|machine| machine.stream().back_from(range.end, count as u64, machine.extent()))?;
+            let first = first.clamp(range.start, range.end);
+            let Fetched { entries, stopped_at } = self.first_of(handle, first..range.end, count).await?;
+            if stopped_at.is_none() {
+                return Ok(Fetched { entries, stopped_at: Some(first) });
+            }
+            count = entries.len().min(count / 2).max(1);
+        }
+    }
+
+    pub(super) async fn fetch_here(&self, handle: &Handle, offsets: &[i64]) -> Result<Page> {
+        let Fetched { entries, stopped_at } = self.entries(&handle.local, offsets, PAGE_BYTES).await?;
+        Ok(Page { entries, rest: stopped_at.unwrap_or(i64::MAX)..i64::MAX, left: 0, seen: handle.machine(seen)? })
+    }
+}

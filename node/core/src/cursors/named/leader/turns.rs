@@ -1,0 +1,139 @@
+//! The loop that changes a log's stream and named cursors. Each turn plans the waiting takes, and proposes them with
+//! the waiting commands as one entry. Invariant: one entry is in flight at a time, so each plan sees all earlier ones.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::command::{Payload, Tag};
+use model::named::Named;
+use model::stream::{Batch, Change, Command, CursorRef, Refusal, Reply, Rules};
+use tokio::time::sleep;
+
+use super::jobs::{Job, Waiting};
+use super::ordered::{UNUSED, Windows};
+use super::takes::Planned;
+use crate::cursors::handle::commit;
+use crate::cursors::{Cursors, Handle};
+use crate::peer::streams::Unserved;
+
+impl Cursors {
+    /// Never returns. A job that is dropped tells its caller to ask again.
+    pub(in crate::cursors) async fn take_turns(self, handle: Arc<Handle>) {
+        let raft = handle.local.raft();
+        let mut status = raft.status();
+        let mut term = 0;
+        let mut windows = Windows::default();
+        loop {
+            let jobs = tokio::select! {
+                biased;
+                jobs = handle.of_named.turns.next() => jobs,
+                Ok(()) = status.changed(), if !windows.is_empty() => Vec::new(),
+                () = sleep(UNUSED), if !windows.is_empty() => Vec::new(),
+            };
+            windows.drop_unused();
+            let leads = raft.knows_end();
+            let before = std::mem::replace(&mut term, status.borrow().term);
+            if !leads || before != term {
+                windows.clear();
+            }
+            if leads {
+                Box::pin(self.turn(&handle, &mut windows, jobs)).await;
+            }
+        }
+    }
+
+    async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) {
+        let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
+        let mut others = Vec::new();
+        let mut responders = Vec::new();
+        for job in jobs {
+            match job {
+                // Nobody would get the messages.
+                Job::Take(_, waiting) if waiting.responder.is_closed() => {}
+                Job::Take(which, waiting) => takes.entry(which).or_default().push(waiting),
+                Job::Run(command, responder) => {
+                    others.push(command);
+                    responders.push(responder);
+                }
+                Job::Configure(which, changes, responder) => {
+                    let Ok(stored) = handle.named(which, |cursor, _| cursor.rules().clone()) else { continue };
+                    others.push(configure(which, stored, &others, &changes));
+                    responders.push(responder);
+                }
+            }
+        }
+
+        // Takes come first in the entry, so that no other command of it spoils their plans.
+        let mut planned: Vec<Planned> = Vec::new();
+        for (which, waiting) in takes {
+            planned.extend(self.plan(handle, windows, which, waiting).await.unwrap_or_default());
+        }
+        let commands: Vec<Command> = planned.iter().map(Planned::command).chain(others).collect();
+        if commands.is_empty() {
+            return;
+        }
+
+        commands.iter().for_each(|command| windows.expect(handle, command));
+        let makes_chores = |command: &Command| {
+            matches!(command, Command::Open { .. } | Command::Change(_, Change::Close | Change::Configure(_)))
+        };
+        let needs_maintenance = commands.iter().any(makes_chores);
+        let Some(replies) = self.propose(handle, commands).await else { return windows.clear() };
+        if needs_maintenance {
+            handle.of_named.needs_maintenance.notify_one();
+        }
+
+        let mut replies = replies.into_iter();
+        let taken: Vec<_> = planned.into_iter().zip(&mut replies).collect();
+        for (responder, reply) in responders.into_iter().zip(replies) {
+            let _gone = responder.send(reply.map_err(Unserved::Refused));
+        }
+        for (planned, reply) in taken {
+            self.answer(handle, planned, reply).await;
+        }
+    }
+
+    /// `None` if the commands may not be committed.
+    async fn propose(&self, handle: &Handle, commands: Vec<Command>) -> Option<Vec<Result<Reply, Refusal>>> {
+        let body = storage::codec::encode(&Batch(commands));
+        match commit(handle.local.raft(), Payload::command(Tag::StreamBatch, self.clock().wall_ms(), body)).await {
+            Ok(model::Reply::Stream(replies)) => Some(replies),
+            outcome => {
+                tracing::debug!(group = handle.local.group().0, ?outcome, "the commands of a stream are not committed");
+                None
+            }
+        }
+    }
+}
+
+/// The command that makes `changes` to the rules which the `earlier` commands of its entry leave.
+fn configure(which: CursorRef, stored: Rules, earlier: &[Command], changes: &[(String, String)]) -> Command {
+    let newer = earlier.iter().rev().find_map(|command| match command {
+        Command::Change(of, Change::Configure(Named(rules))) if *of == which => Some(rules.clone()),
+        _ => None,
+    });
+    let mut rules = newer.unwrap_or(stored);
+    for (name, value) in changes {
+        let _checked_by_the_gateway = rules.set(name, value);
+    }
+    Command::Change(which, Change::Configure(Named(rules)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_rules_in_one_entry_add_up_for_each_cursor() {
+        let [one, other] = [1, 2].map(|number| CursorRef { number, born: 9 });
+        let stored = Rules { dead_letter_topic: Some("dead".to_owned()), ..Rules::default() };
+        let mut entry = Vec::new();
+        for (which, name, value) in [(one, "pins", "true"), (other, "delivery.limit", "5"), (one, "ordered.by", "key")]
+        {
+            entry.push(configure(which, stored.clone(), &entry, &[(name.to_owned(), value.to_owned())]));
+        }
+
+        let sets = |which, rules| Command::Change(which, Change::Configure(Named(rules)));
+        assert_eq!(entry[1], sets(other, Rules { delivery_limit: Some(5), ..stored.clone() }));
+        assert_eq!(entry[2], sets(one, Rules { pins: true, ordered_by: "key".parse().ok(), ..stored }));
+    }
+}

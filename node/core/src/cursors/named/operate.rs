@@ -1,0 +1,304 @@
+//! What operators do to named cursors, from any node: each entry has all its checks, and says what it has changed.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::PartitionIndex;
+use model::controller::Topic;
+use model::controller::security::Resource;
+use model::controller::topology::DEFAULT_VHOST;
+use model::limits::CURSOR_NAME_BYTES_MAX;
+use model::stream::{ConsumerView, CursorView, Refusal};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::report::{NamedCursorReport, figures};
+use crate::access::{Action, AlterConfigs, Caller, Delete, Describe, Forbidden, Permit, Read};
+use crate::base::AskError;
+use crate::config::units::Whence;
+use crate::cursors::{Cursors, Mark, NamedCursor, SeekTo, Span, Start, Stream, StreamError};
+use crate::peer::cursors::CursorMessage;
+use crate::peer::requests::CursorMessages;
+
+/// How people name a cursor.
+#[derive(Clone, Copy, Debug)]
+pub struct Address<'a> {
+    pub vhost: &'a str,
+    /// A stream or a queue of the virtual host, or else a topic.
+    pub stream: &'a str,
+    /// Needed if the topic has several.
+    pub partition: Option<i32>,
+    pub name: &'a str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CursorError {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    /// The stream, the partition or the cursor does not exist.
+    #[error("{0}")]
+    Missing(String),
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the cluster forbids the change.
+    #[error("{0}")]
+    Refused(String),
+    /// A change may have been made.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// A named cursor with its consumers.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct NamedCursorDetail {
+    #[serde(flatten)]
+    pub cursor: NamedCursorReport,
+    /// The consumers, by name.
+    pub consumers: Vec<CursorConsumer>,
+}
+
+/// A consumer of a named cursor.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CursorConsumer {
+    /// The name that the consumer has given itself.
+    pub name: String,
+    /// The messages that the consumer has, and has not acknowledged.
+    pub pending: u64,
+    /// When the consumer last asked for messages, in ms since 1970.
+    pub seen_ms: i64,
+    /// When the consumer last got a message, in ms since 1970; null if it never has.
+    pub active_ms: Option<i64>,
+}
+
+/// Where a named cursor begins or goes on.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CursorMove {
+    /// The offset of the next message.
+    pub offset: i64,
+    /// The unread messages before the move; 0 for a new cursor.
+    pub unread_before: u64,
+    /// The unread messages after the move.
+    pub unread_after: u64,
+}
+
+/// What a redrive of a named cursor has done.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CursorRedriven {
+    /// The dead messages that are unread again.
+    pub revived: u64,
+    /// The messages that stay dead, by the reason in words.
+    pub stayed: BTreeMap<String, u64>,
+}
+
+impl Cursors {
+    /// The topic of a stream or a queue, or else the topic of this name. Only a caller that may describe it learns
+    /// whether it exists.
+    pub fn topic_for(&self, caller: &Caller, vhost: &str, name: &str) -> Result<Arc<Topic>, CursorError> {
+        let topic = self.topic_behind(vhost, name);
+        let name = topic.as_ref().map_or(name, |topic| &topic.name);
+        self.0.cluster.access().authorize(caller, Describe, Resource::topic(name))?;
+        topic
+    }
+
+    fn topic_behind(&self, vhost: &str, name: &str) -> Result<Arc<Topic>, CursorError> {
+        let image = self.image();
+        let topic = match image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name)) {
+            Some(queue) => image.topic_by_id(queue.topic),
+            None if vhost == DEFAULT_VHOST => image.topic(name).filter(|topic| !topic.is_internal()),
+            None => return Err(CursorError::Missing(format!("there is no stream {name} in virtual host {vhost}"))),
+        };
+        topic.cloned().ok_or_else(|| CursorError::Missing(format!("there is no stream or topic {name}")))
+    }
+
+    /// The cursor at an address, which need not exist, for a caller that may do `action` to it.
+    pub fn cursor_for<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        address: Address<'_>,
+    ) -> Result<Permit<A, NamedCursor>, CursorError> {
+        if !(1..=CURSOR_NAME_BYTES_MAX).contains(&address.name.len()) {
+            return Err(CursorError::Invalid(format!("the name of a cursor has 1 to {CURSOR_NAME_BYTES_MAX} bytes")));
+        }
+        let access = self.0.cluster.access();
+        match self.stream_at(address) {
+            Ok(stream) => Ok(access.authorize(caller, action, stream.cursor(address.name))?),
+            Err(absent) => {
+                access.authorize(caller, Describe, Resource::topic(address.stream))?;
+                Err(absent)
+            }
+        }
+    }
+
+    fn stream_at(&self, address: Address<'_>) -> Result<Stream, CursorError> {
+        let topic = self.topic_behind(address.vhost, address.stream)?;
+        let name = address.stream;
+        let index = match (address.partition, topic.partitions.len()) {
+            (Some(index), _) => index,
+            (None, 1) => 0,
+            (None, count) => {
+                let why = format!("topic {name} has {count} partitions, each with cursors of its own: name one");
+                return Err(CursorError::Invalid(why));
+            }
+        };
+        let stream = Stream::of_partition(&self.image(), &topic, PartitionIndex(index));
+        stream.ok_or_else(|| CursorError::Missing(format!("{name} has no partition {index}")))
+    }
+
+    pub async fn cursor_detail(
+        &self,
+        cursor: &Permit<Describe, NamedCursor>,
+    ) -> Result<NamedCursorDetail, CursorError> {
+        let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
+        let consumers = self.consumers_of(cursor).await.map_err(|error| cursor.failed(error))?;
+        let shown = |view: ConsumerView| {
+            let ConsumerView { name, pending, seen_ms, active_ms } = view;
+            CursorConsumer { name, pending, seen_ms, active_ms }
+        };
+        Ok(NamedCursorDetail { cursor: report, consumers: consumers.into_iter().map(shown).collect() })
+    }
+
+    /// Up to `count` unread, pending and dead messages from the offset `from` on. It may return fewer than exist.
+    pub async fn peek_cursor(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        from: i64,
+        count: usize,
+    ) -> Result<Vec<CursorMessage>, CursorError> {
+        let log = cursor.stream.group();
+        let messages = self.ask_leader(log, CursorMessages { log, name: cursor.name.clone(), from, count }).await?;
+        messages.ok_or_else(|| cursor.missing())
+    }
+
+    pub async fn create_cursor(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        at: SeekTo,
+    ) -> Result<CursorMove, CursorError> {
+        let planned = self.plan_move(cursor, at).await?;
+        self.open(cursor, Start::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
+        Ok(planned)
+    }
+
+    /// Earlier messages count as read, and later ones are handed out again. Pending messages stay pending.
+    pub async fn move_cursor(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        to: SeekTo,
+        dry_run: bool,
+    ) -> Result<CursorMove, CursorError> {
+        let unread_before = self.existing(cursor).await?.unread;
+        let planned = self.plan_move(cursor, to).await?;
+        if !dry_run {
+            self.seek_cursor(cursor, Start::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
+        }
+        Ok(CursorMove { unread_before, ..planned })
+    }
+
+    /// A position becomes an offset once, so that a call which is repeated skips nothing more.
+    async fn plan_move(&self, cursor: &NamedCursor, to: SeekTo) -> Result<CursorMove, CursorError> {
+        let mark = match to {
+            SeekTo::Start => Mark::START,
+            SeekTo::End => Mark::END,
+            SeekTo::Offset(offset) => Mark::Offset(offset),
+            SeekTo::TimeMs(time) => Mark::TimeMs(time),
+        };
+        let span = Span { confirmed: true, ..Span::tail(mark, 0) };
+        let page = self.read(&Permit::node(cursor.stream.clone()), span).await.map_err(|error| cursor.failed(error))?;
+
+        let checked = Whence::At(to).check_end("stream", cursor.stream.name(), page.seen.next);
+        checked.map_err(|past| CursorError::Refused(past.to_string()))?;
+        Ok(CursorMove { offset: page.rest.start, unread_before: 0, unread_after: page.left })
+    }
+
+    /// Sets rules by name; an empty value unsets one. Returns all rules that are set.
+    pub async fn set_rules(
+        &self,
+        caller: &Caller,
+        cursor: &Permit<AlterConfigs, NamedCursor>,
+        changes: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, CursorError> {
+        self.configure(caller, cursor, changes.into_iter().collect()).await.map_err(|error| cursor.failed(error))?;
+        Ok(self.existing(cursor).await?.rules.named())
+    }
+
+    /// Makes up to `limit` dead messages unread again, the oldest first. Nothing is appended, so no other cursor sees
+    /// them twice.
+    pub async fn redrive_cursor(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        limit: u64,
+        dry_run: bool,
+    ) -> Result<CursorRedriven, CursorError> {
+        // The count is fixed first, so that messages which die again do not go round for ever.
+        let view = self.existing(cursor).await?;
+        let wanted = limit.min(view.revivable);
+        let mut revived = if dry_run { wanted } else { 0 };
+        while revived < wanted {
+            match self.revive(cursor, wanted - revived).await.map_err(|error| cursor.failed(error))? {
+                0 => break,
+                more => revived += more,
+            }
+        }
+
+        let (waiting, gone) = match &view.rules.dead_letter_topic {
+            Some(topic) => (
+                format!("their dead letters have yet to reach topic {topic}; create it if it is missing"),
+                format!("their records have left the log, so only the dead-letter topic {topic} can have them"),
+            ),
+            None => (
+                "their dead letters are still on their way".to_owned(),
+                "their records have left the log, and the cursor has no dead-letter topic".to_owned(),
+            ),
+        };
+        let mut stayed = BTreeMap::from([
+            ("they are beyond the limit of this redrive".to_owned(), view.revivable - wanted),
+            (waiting, view.dead_pending),
+            (gone, figures(&view).dead_without_record),
+        ]);
+        stayed.retain(|_, count| *count > 0);
+        Ok(CursorRedriven { revived, stayed })
+    }
+
+    /// Returns the cursor as it was. Records stay.
+    pub async fn remove_cursor(
+        &self,
+        cursor: &Permit<Delete, NamedCursor>,
+        dry_run: bool,
+    ) -> Result<NamedCursorReport, CursorError> {
+        let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
+        if !dry_run {
+            self.close(cursor).await.map_err(|error| cursor.failed(error))?;
+        }
+        Ok(report)
+    }
+
+    async fn existing(&self, cursor: &NamedCursor) -> Result<CursorView, CursorError> {
+        self.describe_cursor(&Permit::node(cursor.clone())).await.map_err(|error| cursor.failed(error))
+    }
+}
+
+impl NamedCursor {
+    fn missing(&self) -> CursorError {
+        CursorError::Missing(format!("{} has no cursor \"{}\"", self.stream.name(), self.name))
+    }
+
+    fn failed(&self, error: StreamError) -> CursorError {
+        let words = error.to_string();
+        match error {
+            StreamError::Forbidden(forbidden) => forbidden.into(),
+            StreamError::Refused(Refusal::NoCursor) => self.missing(),
+            StreamError::Deleted => CursorError::Missing(words),
+            StreamError::Rules(_) | StreamError::Invalid(_) => CursorError::Invalid(words),
+            StreamError::Refused(_) | StreamError::NotPulled(_) | StreamError::Level(_) | StreamError::Limit(_) => {
+                CursorError::Refused(words)
+            }
+            StreamError::Unavailable(_) => CursorError::Unavailable(words),
+        }
+    }
+}
+
+impl From<AskError> for CursorError {
+    fn from(error: AskError) -> Self {
+        Self::Unavailable(format!("the leader of the cursor's partition does not answer: {error}"))
+    }
+}

@@ -1,0 +1,85 @@
+//! Shows operators the unread, pending and dead messages of a named cursor, on the log's leader. Moves nothing.
+//! Bounded by `PEEK_MAX` messages, and by the bytes of a page.
+use std::collections::BTreeMap;
+
+use model::GroupId;
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, Id};
+
+use crate::base::message::view;
+use crate::cursors::page::PAGE_BYTES;
+use crate::cursors::{Cursors, PEEK_MAX};
+use crate::peer::cursors::{CursorMessage, CursorMessageState};
+use crate::peer::refusal::Refusal;
+
+impl Cursors {
+    /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
+    pub(crate) async fn messages_here(
+        &self,
+        log: GroupId,
+        name: &str,
+        from: i64,
+        count: usize,
+    ) -> Result<Option<Vec<CursorMessage>>, Refusal> {
+        let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(Refusal::NotLeader)?;
+        let found = local.raft().partition(|machine| {
+            let (_, cursor) = machine.stream().cursor(name)?;
+            Some(first_messages(cursor, machine, from, count.min(PEEK_MAX)))
+        });
+        let Some(mut messages) = found.flatten() else { return Ok(None) };
+
+        let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
+        let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(Refusal::failed)?;
+        messages.retain(|message| fetched.stopped_at.is_none_or(|stop| message.offset < stop));
+
+        let mut entries = fetched.entries.into_iter().peekable();
+        for message in &mut messages {
+            if let Some(entry) = entries.next_if(|entry| entry.position.offset == message.offset) {
+                let mut record = view::brief_with_headers(&entry.record);
+                record.partition = local.placement().index.0;
+                message.id = entry.position.id.to_string();
+                message.record = Some(record);
+            }
+        }
+        // Only a pending message outlives its record.
+        messages.retain(|message| message.record.is_some() || message.state == CursorMessageState::Pending);
+        Ok(Some(messages))
+    }
+}
+
+/// By offset, without records. A pending message that a seek has also made unread counts as pending.
+fn first_messages(cursor: &Cursor, machine: &PartitionMachine, from: i64, count: usize) -> Vec<CursorMessage> {
+    let bare = |offset, state| CursorMessage {
+        offset,
+        id: String::new(),
+        state,
+        consumer: None,
+        deliveries: None,
+        delivered_ms: None,
+        record: None,
+    };
+    let offsets = |(first, end): (i64, i64)| {
+        let present = machine.stream().present(first.max(from).max(machine.log_start()), end);
+        present.flat_map(|(first, end)| first..end)
+    };
+
+    let mut messages = BTreeMap::new();
+    for offset in cursor.unread(machine.extent()).flat_map(offsets).take(count) {
+        messages.insert(offset, bare(offset, CursorMessageState::Unread));
+    }
+    for offset in cursor.died().flat_map(offsets).take(count) {
+        messages.insert(offset, bare(offset, CursorMessageState::Dead));
+    }
+    for (id, owner) in cursor.owners(None, Id::ZERO).filter(|(_, owner)| owner.offset >= from).take(count) {
+        let pending = cursor.pending(id, owner);
+        let message = CursorMessage {
+            id: id.to_string(),
+            consumer: Some(pending.consumer),
+            deliveries: Some(pending.deliveries),
+            delivered_ms: Some(pending.delivered_ms),
+            ..bare(owner.offset, CursorMessageState::Pending)
+        };
+        messages.insert(owner.offset, message);
+    }
+    messages.into_values().take(count).collect()
+}
