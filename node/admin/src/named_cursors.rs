@@ -120,8 +120,8 @@ pub async fn list_cursors(
     InQuery(which): InQuery<WhichCursors>,
 ) -> Result<GatheredJson<NamedCursorReport>, Problem> {
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
-    let topic = which.stream.map(|name| rooms.queues.topic_for(&caller, vhost, &name)).transpose()?;
-    Ok(GatheredJson(rooms.queues.gather_cursors(&caller, topic.as_deref()).await))
+    let topic = which.stream.map(|name| rooms.queues.cursors().topic_for(&caller, vhost, &name)).transpose()?;
+    Ok(GatheredJson(rooms.queues.cursors().gather_cursors(&caller, topic.as_deref()).await))
 }
 
 /// One named cursor with its consumers
@@ -134,8 +134,8 @@ pub async fn describe_cursor(
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
 ) -> Result<Json<NamedCursorDetail>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, Describe, names.at(&log))?;
-    Ok(Json(rooms.queues.cursor_detail(&cursor).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Describe, names.at(&log))?;
+    Ok(Json(rooms.queues.cursors().cursor_detail(&cursor).await?))
 }
 
 /// Shows the unread, pending and dead messages of a named cursor without consuming them
@@ -149,8 +149,8 @@ pub async fn peek_cursor(
     InQuery(which): InQuery<WhichCursorMessages>,
 ) -> Result<Json<Vec<CursorMessage>>, Problem> {
     let WhichCursorMessages { vhost, partition, from, limit } = which;
-    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
-    Ok(Json(rooms.queues.peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
+    Ok(Json(rooms.queues.cursors().peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
 }
 
 /// Creates a named cursor
@@ -165,8 +165,8 @@ pub async fn create_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(new): InBody<NewCursor>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(rooms.queues.create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(rooms.queues.cursors().create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
 }
 
 /// Sets and unsets rules of a named cursor
@@ -181,8 +181,8 @@ pub async fn set_cursor_rules(
     InQuery(log): InQuery<WhichLog>,
     InBody(rules): InBody<CursorRules>,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, AlterConfigs, names.at(&log))?;
-    Ok(Json(rooms.queues.set_rules(&caller, &cursor, rules.set).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, AlterConfigs, names.at(&log))?;
+    Ok(Json(rooms.queues.cursors().set_rules(&caller, &cursor, rules.set).await?))
 }
 
 /// Moves a named cursor; pending messages stay pending
@@ -197,8 +197,8 @@ pub async fn seek_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(seek): InBody<CursorSeek>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(rooms.queues.move_cursor(&cursor, seek.to, seek.dry_run).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(rooms.queues.cursors().move_cursor(&cursor, seek.to, seek.dry_run).await?))
 }
 
 /// Makes the dead messages of a named cursor unread again, in this cursor alone
@@ -213,8 +213,14 @@ pub async fn redrive_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(redrive): InBody<CursorRedrive>,
 ) -> Result<Json<CursorRedriven>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(rooms.queues.redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(
+        rooms
+            .queues
+            .cursors()
+            .redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run)
+            .await?,
+    ))
 }
 
 /// Deletes a named cursor with its consumers, its pending messages and its waiting dead letters; records stay
@@ -229,8 +235,8 @@ pub async fn delete_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<NamedCursorReport>, Problem> {
-    let cursor = rooms.queues.cursor_for(&caller, Delete, names.at(&log))?;
-    Ok(Json(rooms.queues.remove_cursor(&cursor, trial.dry_run).await?))
+    let cursor = rooms.queues.cursors().cursor_for(&caller, Delete, names.at(&log))?;
+    Ok(Json(rooms.queues.cursors().remove_cursor(&cursor, trial.dry_run).await?))
 }
 
 impl From<CursorError> for Problem {

@@ -81,7 +81,7 @@ async fn refresh_cursors(rooms: &Rooms) {
         let label = CursorLabel { cursor: cursor.name, topic: cursor.topic, partition: cursor.partition };
         Some((label, CursorRow { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds }))
     };
-    let led = rooms.queues.cursors_led_here().await;
+    let led = rooms.queues.cursors().cursors_led_here().await;
     rooms.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
 }
 
@@ -101,7 +101,7 @@ fn refresh_queues(rooms: &Rooms) {
             dead: dead.by_reason(),
         }
     };
-    let led = rooms.queues.queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
+    let led = rooms.queues.cursors().queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
     rooms
         .metrics()
         .queues

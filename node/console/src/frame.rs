@@ -112,7 +112,7 @@ impl Page {
     fn navigation(&self, request: &Request) -> Markup {
         html! {
             nav aria-label="Sections" {
-                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.node_id()) } }
+                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.rooms.node_id()) } }
                 @for (page, label, icon) in SECTIONS {
                     a href=(url(page, &[])) aria-current=[(page == self.section).then_some("page")] {
                         svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
@@ -129,7 +129,7 @@ fn who(request: &Request) -> Markup {
     html! {
         @if principal.lacks_login() {
             "No login is required: whoever reaches this port may see and do the same as you."
-            @if !request.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
+            @if !request.rooms.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
         } @else {
             "You are " b { (principal.name()) } ". Closing the browser logs you out."
         }
@@ -139,11 +139,11 @@ fn who(request: &Request) -> Markup {
 /// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
 /// fail.
 pub fn status(request: &Request) -> Markup {
-    let image = request.image();
-    let me = request.node_id();
+    let image = request.rooms.image();
+    let me = request.rooms.node_id();
     let scheme = if request.caller.is_encrypted() { "https" } else { "http" };
     let others = html! {
-        @for node in image.nodes.keys().filter(|node| **node != me && request.is_alive(**node)) {
+        @for node in image.nodes.keys().filter(|node| **node != me && request.rooms.is_alive(**node)) {
             @if let Some(address) = request.address(*node, ListenerKind::Admin) {
                 " " a href={ (scheme) "://" (address) "/" } { "Open node " (node) }
             }
@@ -152,9 +152,9 @@ pub fn status(request: &Request) -> Markup {
     html! {
         p.notice.bad.lost { b { "Node " (me) " does not answer." } " This page is out of date." (others) }
         @for node in image.nodes.keys().copied() {
-            @if !request.is_alive(node) {
+            @if !request.rooms.is_alive(node) {
                 p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
-            } @else if request.monitor.is_too_old(node) {
+            } @else if request.rooms.monitor.is_too_old(node) {
                 p.notice.warn {
                     b { "Node " (node) " runs an older version." }
                     " Records, sizes and history of what it leads appear once it is upgraded."

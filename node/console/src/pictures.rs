@@ -16,8 +16,8 @@ pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "se
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
 pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
-    let series = request.monitor.history(subject, span).await;
-    let is_last_partial = series.is_partial && request.monitor.lacks_leader();
+    let series = request.rooms.monitor.history(subject, span).await;
+    let is_last_partial = series.is_partial && request.rooms.monitor.lacks_leader();
     let step = span.step_ms() / 1_000;
     let line = |colour: usize, label: &str, figure: fn(&Point) -> f32| {
         let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", figure(point))).collect();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::Deref;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -29,7 +28,7 @@ pub const POSITIONS: &str = "earliest, latest, an offset, a time ago such as 2h,
 type Parameters = BTreeMap<String, String>;
 
 pub struct Request {
-    rooms: Rooms,
+    pub rooms: Rooms,
     pub caller: Caller,
     /// The last segment of the path; empty for the overview.
     pub page: String,
@@ -37,14 +36,6 @@ pub struct Request {
     /// The body of a POST.
     pub form: Parameters,
     headers: HeaderMap,
-}
-
-impl Deref for Request {
-    type Target = Rooms;
-
-    fn deref(&self) -> &Rooms {
-        &self.rooms
-    }
 }
 
 impl Request {
@@ -75,11 +66,11 @@ impl Request {
 
     /// An action asks before its plan, so that nobody confirms in vain.
     pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>> {
-        Ok(self.access.authorize(&self.caller, action, guarded)?)
+        Ok(self.rooms.access.authorize(&self.caller, action, guarded)?)
     }
 
     pub fn operating(&self) -> Result<Operating> {
-        Ok(self.cluster.operated_by(&self.caller)?)
+        Ok(self.rooms.cluster.operated_by(&self.caller)?)
     }
 
     /// Whether the user has confirmed an action's plan. A link cannot do that.
@@ -113,7 +104,7 @@ impl Request {
     }
 
     pub fn position(&self, name: &str) -> Result<Whence> {
-        Whence::parse(self.required(name)?, self.clock().wall_ms()).map_err(Failure::invalid)
+        Whence::parse(self.required(name)?, self.rooms.clock().wall_ms()).map_err(Failure::invalid)
     }
 
     /// Lines of the form `name=value`.
@@ -144,7 +135,7 @@ impl Request {
     /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
         let here = Ipv4Addr::UNSPECIFIED;
-        let (host, port) = self.cluster.node_address(node, kind, SocketAddr::from((here, 0)))?;
+        let (host, port) = self.rooms.cluster.node_address(node, kind, SocketAddr::from((here, 0)))?;
         Some(match self.header("host").parse::<Authority>() {
             Ok(asked) if host == here.to_string() => format!("{}:{port}", asked.host()),
             _ if host.contains(':') => format!("[{host}]:{port}"),
@@ -163,18 +154,22 @@ impl Request {
 
     pub fn node(&self) -> Result<NodeReport> {
         let id = self.number("node")?.map(NodeId);
-        let found = self.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
+        let found = self.rooms.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
         found.ok_or_else(|| Failure::missing("node", self.text("node")))
     }
 
     pub async fn connection(&self) -> Result<ConnectionReport> {
         let name = self.text("connection");
-        let found = self.cluster.connections().await.into_iter().find(|connection| connection.name == name);
+        let found = self.rooms.cluster.connections().await.into_iter().find(|connection| connection.name == name);
         found.ok_or_else(|| Failure::missing("connection", name))
     }
 
     pub fn topic(&self) -> Result<Arc<Topic>> {
-        self.image().topic(self.text("topic")).cloned().ok_or_else(|| Failure::missing("topic", self.text("topic")))
+        self.rooms
+            .image()
+            .topic(self.text("topic"))
+            .cloned()
+            .ok_or_else(|| Failure::missing("topic", self.text("topic")))
     }
 
     pub fn readable_topic(&self) -> Result<Permit<Read, Arc<Topic>>> {
@@ -191,7 +186,7 @@ impl Request {
     }
 
     pub fn queue_named(&self, name: &str) -> Result<Arc<Queue>> {
-        self.queues.queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
+        self.rooms.queues.queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
     }
 
     pub fn cursor<A: Action>(&self, action: A) -> Result<Permit<A, NamedCursor>> {
@@ -201,11 +196,11 @@ impl Request {
             partition: self.number("partition")?,
             name: self.text("cursor"),
         };
-        Ok(self.queues.cursor_for(&self.caller, action, address)?)
+        Ok(self.rooms.queues.cursors().cursor_for(&self.caller, action, address)?)
     }
 
     pub async fn group(&self) -> Result<ConsumerGroup> {
         let id = self.text("group");
-        self.groups.consumer_group(id).await?.ok_or_else(|| Failure::missing("group", id))
+        self.rooms.groups.consumer_group(id).await?.ok_or_else(|| Failure::missing("group", id))
     }
 }

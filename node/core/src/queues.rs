@@ -18,6 +18,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::access::Access;
+use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::cursors::Cursors;
 use crate::log::Log;
@@ -58,10 +59,10 @@ struct Inner {
 }
 
 impl Deref for Queues {
-    type Target = Cursors;
+    type Target = Base;
 
-    fn deref(&self) -> &Cursors {
-        &self.0.cursors
+    fn deref(&self) -> &Base {
+        &self.0.log
     }
 }
 
@@ -75,6 +76,10 @@ impl Queues {
             mistaken_streams: Throttle::default(),
             replies: replies::Replies::default(),
         }))
+    }
+
+    pub fn cursors(&self) -> &Cursors {
+        &self.0.cursors
     }
 
     fn access(&self) -> &Access {

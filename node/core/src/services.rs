@@ -124,15 +124,15 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
             Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(Refusal::failed)?)
         }
 
-        Question::Queues(only) => Answered::Queues(queues.stats_here(only)),
-        Question::Channels(queue) => Answered::Channels(queues.channels_here(queue)),
+        Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
+        Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
-        Question::HotKey(queue) => Answered::HotKey(Report(queues.hot_key_here(queue).await?)),
+        Question::HotKey(queue) => Answered::HotKey(Report(queues.cursors().hot_key_here(queue).await?)),
         Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
 
-        Question::NamedCursors(of) => Answered::NamedCursors(Report(queues.logs_led_here(&of.0).await)),
+        Question::NamedCursors(of) => Answered::NamedCursors(Report(queues.cursors().logs_led_here(&of.0).await)),
         Question::CursorMessages { log, name, from, count } => {
-            Answered::CursorMessages(Report(queues.messages_here(log, &name, from, count).await?))
+            Answered::CursorMessages(Report(queues.cursors().messages_here(log, &name, from, count).await?))
         }
 
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
@@ -160,7 +160,9 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refus
             Response::Done
         }
 
-        Request::Cursor { queue, from, count } => Response::Cursor(queues.cursor_here(queue, from, count).await?),
+        Request::Cursor { queue, from, count } => {
+            Response::Cursor(queues.cursors().cursor_here(queue, from, count).await?)
+        }
         Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
 
         Request::History(subject, span) => Response::History(monitor.series_here(&subject, span)),

@@ -19,6 +19,8 @@ use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
 use crate::access::Access;
+use crate::base::Base;
+use crate::cursors::Cursors;
 use crate::peer::subjects::Interest;
 use crate::queues::Queues;
 
@@ -60,9 +62,9 @@ struct State {
 }
 
 impl Deref for Subjects {
-    type Target = Queues;
+    type Target = Base;
 
-    fn deref(&self) -> &Queues {
+    fn deref(&self) -> &Base {
         &self.0.queues
     }
 }
@@ -71,6 +73,14 @@ impl Subjects {
     pub(crate) fn new(queues: Queues, access: Access) -> Self {
         let searches = Semaphore::new(SEARCHES_MAX);
         Self(Arc::new(Inner { queues, access, state: RwLock::default(), last_id: AtomicU64::new(0), searches }))
+    }
+
+    pub fn queues(&self) -> &Queues {
+        &self.0.queues
+    }
+
+    pub fn cursors(&self) -> &Cursors {
+        self.0.queues.cursors()
     }
 
     /// A number that no other client or subscription of this process has.

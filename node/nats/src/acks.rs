@@ -56,8 +56,8 @@ pub async fn send(client: &Client, batch: Batch) {
     let Batch { names, receipts, confirmed_to } = batch;
     let (stream, name) = names.split_once('.').unwrap_or_default();
     let settling = async {
-        let cursor = client.cursor_for(Read, stream, name).await?;
-        Result::Ok(client.settle_leases(&cursor, &receipts).await?)
+        let cursor = client.session.cursor_for(Read, stream, name).await?;
+        Result::Ok(client.cursors().settle_leases(&cursor, &receipts).await?)
     };
 
     match settling.await {

@@ -91,8 +91,8 @@ impl Listing {
 /// The leader and the other replicas of a stream, if the cluster has several nodes. This node knows only whether a
 /// replica's node lives.
 fn cluster_of(client: &Client, stream: &Stream) -> Option<Value> {
-    let image = client.image();
-    let leader = client.leader(stream.group()).node;
+    let image = client.shared.image();
+    let leader = client.shared.leader(stream.group()).node;
     let others = image
         .placed(stream.group())
         .filter(|_| image.nodes.len() > 1)?
@@ -100,11 +100,11 @@ fn cluster_of(client: &Client, stream: &Stream) -> Option<Value> {
         .into_iter()
         .filter(|node| Some(*node) != leader);
     let replica = |node| {
-        let is_alive = client.is_alive(node);
+        let is_alive = client.shared.is_alive(node);
         json!({"name": node_name(node), "current": is_alive, "offline": !is_alive, "active": u8::from(is_alive)})
     };
     let replicas: Vec<Value> = others.map(replica).collect();
     Some(
-        json!({"name": client.cluster_id(), "leader": leader.map(node_name).unwrap_or_default(), "replicas": replicas}),
+        json!({"name": client.shared.cluster_id(), "leader": leader.map(node_name).unwrap_or_default(), "replicas": replicas}),
     )
 }

@@ -1,12 +1,12 @@
 //! A client as its jobs see it: its session, and the ways in which it gets answers.
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
+use node_core::cursors::Cursors;
 use node_core::listening::WriteBuffer;
-use node_core::subjects::{Inbox, Listening, Session};
+use node_core::subjects::{Inbox, Listening, Session, Subjects};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
@@ -41,14 +41,6 @@ pub struct Client {
     pub is_here: watch::Sender<bool>,
 }
 
-impl Deref for Client {
-    type Target = Session;
-
-    fn deref(&self) -> &Session {
-        &self.session
-    }
-}
-
 impl Client {
     pub fn new(shared: Arc<Shared>, session: Session, options: Options) -> Self {
         Self {
@@ -62,6 +54,14 @@ impl Client {
             streams: Mutex::default(),
             is_here: watch::Sender::new(true),
         }
+    }
+
+    pub fn subjects(&self) -> &Subjects {
+        &self.shared.rooms.subjects
+    }
+
+    pub fn cursors(&self) -> &Cursors {
+        self.subjects().cursors()
     }
 
     pub fn stream_of(&self, listening: &Listening) -> Arc<Stream> {
@@ -80,7 +80,7 @@ impl Client {
     }
 
     pub fn answer(&self, inbox: &Inbox, headers: &[u8], payload: &[u8]) {
-        self.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, None);
+        self.session.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, None);
     }
 
     pub fn answer_json(&self, inbox: &Inbox, json: &Value) {
@@ -105,6 +105,6 @@ impl Client {
 
     /// Notes a deletion or a changed setting in the audit log.
     pub fn audit(&self, action: impl std::fmt::Display) {
-        self.access().note_change(&self.caller, action);
+        self.session.access().note_change(&self.session.caller, action);
     }
 }

@@ -57,7 +57,7 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
         let mut has_left = false;
         let ended = tokio::select! {
             biased;
-            why = client.access().revoked(|| may_stay(&client)) => Err(why),
+            why = client.session.access().revoked(|| may_stay(&client)) => Err(why),
             () = client.output.cut_off() => Ok(()),
             () = stop.stopped() => {
                 tell(&client, &greeting.line(&client.shared, true));
@@ -88,7 +88,7 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
     match written {
         Ok(()) if !stop.is_stopped() => linger(reader).await,
         Err(slow @ WriteError::Slow) => {
-            client.metrics().traffic.subjects.slow_consumers.inc();
+            client.shared.metrics().traffic.subjects.slow_consumers.inc();
             tracing::info!(address = %greeting.from, "a NATS client is closed, because it does not read its messages");
             return Err(slow.to_string());
         }
@@ -111,9 +111,9 @@ async fn run_jobs(mut begun: mpsc::UnboundedReceiver<BoxFuture<'_, ()>>) {
 }
 
 fn may_stay(client: &Client) -> Result<(), String> {
-    let access = client.access();
-    let is_let_in = access.admits(&client.caller).is_ok()
-        && access.authorize(&client.caller, Read, Resource::vhost(&client.vhost)).is_ok();
+    let access = client.session.access();
+    let is_let_in = access.admits(&client.session.caller).is_ok()
+        && access.authorize(&client.session.caller, Read, Resource::vhost(&client.session.vhost)).is_ok();
     if is_let_in { Ok(()) } else { Err("User Authentication Revoked".to_owned()) }
 }
 

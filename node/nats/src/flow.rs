@@ -67,17 +67,17 @@ impl Sent {
 impl Flow<'_> {
     /// Asked before each take, since a message that is taken and cannot be sent loses one of its deliveries.
     pub fn permit(&self) -> Result<Permit<Read, NamedCursor>, StreamError> {
-        self.client.authorize_key(Write, Some(self.inbox.subject()))?;
+        self.client.session.authorize_key(Write, Some(self.inbox.subject()))?;
         if self.subscriber.is_some() {
-            self.client.authorize_key(Read, Some(self.inbox.subject()))?;
+            self.client.session.authorize_key(Read, Some(self.inbox.subject()))?;
         }
-        Ok(self.client.access().authorize(&self.client.caller, Read, self.cursor.clone())?)
+        Ok(self.client.session.access().authorize(&self.client.session.caller, Read, self.cursor.clone())?)
     }
 
     pub fn is_wanted(&self) -> bool {
         let is_subscribed = match &self.subscriber {
             Some((subscriber, _)) => !subscriber.counts.is_over(),
-            None => self.client.is_heard(self.inbox.subject()),
+            None => self.client.session.is_heard(self.inbox.subject()),
         };
         is_subscribed && *self.client.is_here.borrow()
     }
@@ -96,15 +96,15 @@ impl Flow<'_> {
         tokio::select! {
             biased;
             () = self.unwanted() => Ok(()),
-            forbidden = self.client.access().revoked(|| self.permit().map(drop)) => Err(forbidden),
-            news = self.client.wait_unread(&permit, seen) => news,
+            forbidden = self.client.session.access().revoked(|| self.permit().map(drop)) => Err(forbidden),
+            news = self.client.cursors().wait_unread(&permit, seen) => news,
         }
     }
 
     /// Returns whether anybody has got the message.
     fn send(&self, message: Message<'_>) -> bool {
         self.sent.lock().at = Instant::now();
-        self.client.send(&self.inbox, message, self.subscriber.as_ref().map(|(_, id)| *id))
+        self.client.session.send(&self.inbox, message, self.subscriber.as_ref().map(|(_, id)| *id))
     }
 
     pub fn send_status(&self, status: Headers, reply: &str) {
@@ -150,9 +150,9 @@ impl Flow<'_> {
         let strict = bytes_max.filter(|max| *max <= granted);
         let overhead = DELIVERY_BYTES + self.cursor.stream.name().len() + self.cursor.name.len();
         let fit = Fit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
-        let take = Take { consumer: info::node_name(client.node_id()), count };
+        let take = Take { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit()?;
-        let (page, leased) = client.pull(&permit, take, fit, consumer.digest).await?;
+        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest).await?;
 
         let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
@@ -174,7 +174,7 @@ impl Flow<'_> {
         drop((turn, budget));
 
         if !receipts.is_empty() {
-            client.settle_leases(&permit, &receipts).await?;
+            client.cursors().settle_leases(&permit, &receipts).await?;
         }
         futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
         if receipts.iter().any(|receipt| receipt.verdict != Verdict::Accept) {
@@ -208,11 +208,11 @@ impl Flow<'_> {
         let advisory = json!({
             "type": "io.nats.jetstream.advisory.v1.max_deliver",
             "id": format!("{:032x}", rand::random::<u128>()),
-            "timestamp": json::time(Some(self.client.clock().wall_ms())),
+            "timestamp": json::time(Some(self.client.shared.clock().wall_ms())),
             "stream": stream.name(), "consumer": name, "stream_seq": offset + 1,
             "deliveries": consumer.config.acks.max_deliver.max(0),
         });
         let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{name}", stream.name());
-        self.client.announce(&subject, advisory.to_string().as_bytes()).await;
+        self.client.session.announce(&subject, advisory.to_string().as_bytes()).await;
     }
 }

@@ -138,7 +138,7 @@ impl<'a> Input<'a> {
         let taken = match operation {
             Operation::Ping => {
                 if std::mem::take(&mut self.has_subscribed) {
-                    self.client.spread().await;
+                    self.client.subjects().spread().await;
                 }
                 self.has_answered = None;
                 return output.put_line("PONG\r\n");
@@ -183,7 +183,7 @@ impl<'a> Input<'a> {
             caught_up: Notify::new(),
         });
         let subscription =
-            self.client.subscribe(subject, group, subscriber.clone()).map_err(|refused| match refused {
+            self.client.session.subscribe(subject, group, subscriber.clone()).map_err(|refused| match refused {
                 Refused::Invalid => "Invalid Subject".to_owned(),
                 Refused::TooMany => TOO_MANY.to_owned(),
                 Refused::System | Refused::Forbidden(_) => {
@@ -222,13 +222,14 @@ impl<'a> Input<'a> {
             reply => format!("Permissions Violation for Publish to \"{subject}\" with Reply of \"{reply}\""),
         };
         let client = self.client;
-        let inbox = || Some(reply).filter(|reply| !reply.is_empty()).map(|reply| client.inbox(reply)).transpose();
+        let inbox =
+            || Some(reply).filter(|reply| !reply.is_empty()).map(|reply| client.session.inbox(reply)).transpose();
         if ["$JS.API.", "$JS.ACK.", "$JS.FC."].iter().any(|own| subject.starts_with(own)) {
             self.request(message, inbox().map_err(|_| violation())?).await;
             return Ok(());
         }
 
-        let published = match client.publish(message, client.options.echo) {
+        let published = match client.session.publish(message, client.options.echo) {
             Ok(published) => published,
             Err(Refused::Invalid) if client.options.pedantic => return Err("Invalid Publish Subject".to_owned()),
             // Clients close for good at an error that they do not know, so such a message only reaches nobody.
@@ -254,7 +255,7 @@ impl<'a> Input<'a> {
     async fn request(&mut self, message: Message<'_>, inbox: Option<Inbox>) {
         let client = self.client;
         let Message { subject, payload, .. } = message;
-        client.show(message);
+        client.session.show(message);
         if let Some(names) = subject.strip_prefix("$JS.FC.") {
             let subscription = names.splitn(3, '.').nth(2).and_then(|sid| self.subscriptions.get(sid));
             return subscription.into_iter().for_each(|(subscriber, _)| subscriber.caught_up.notify_one());

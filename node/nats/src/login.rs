@@ -159,5 +159,5 @@ async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Ses
     shared.rooms.cluster.require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
     let subjects = &shared.rooms.subjects;
     let session = subjects.session(caller, vhost).map_err(|_| VIOLATION)?;
-    if subjects.has_vhost(vhost) { Ok(session) } else { Err(format!("There is no virtual host {vhost}")) }
+    if subjects.queues().has_vhost(vhost) { Ok(session) } else { Err(format!("There is no virtual host {vhost}")) }
 }

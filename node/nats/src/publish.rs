@@ -21,7 +21,8 @@ pub fn store<'a>(
     inbox: Option<Inbox>,
 ) -> BoxFuture<'a, ()> {
     let stream = client.stream_of(&listening);
-    let storing = storing(&stream, message).and_then(|storing| Ok(client.store(listening, message, storing)?));
+    let storing =
+        storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?));
     let inbox = inbox.filter(|_| !stream.config.no_ack);
     if inbox.is_none() && storing.as_ref().is_err_and(|failure| failure.code == 403) {
         client.violate(message.subject);

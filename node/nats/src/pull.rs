@@ -104,7 +104,7 @@ pub async fn run(client: &Client, asked: Asked) {
     let Asked { stream, consumer, inbox, request, at } = asked;
     let subject = || format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
     let finding = async {
-        let cursor = client.cursor_for(Read, &stream, &consumer).await?.into_inner();
+        let cursor = client.session.cursor_for(Read, &stream, &consumer).await?.into_inner();
         let known = client.consumers.lock().get(&(stream.clone(), consumer.clone())).cloned();
         let consumer = if let Some(known) = known { known } else { describe(client, &cursor).await? };
         Result::Ok((cursor, consumer))
@@ -134,8 +134,8 @@ pub async fn run(client: &Client, asked: Asked) {
 async fn describe(client: &Client, cursor: &NamedCursor) -> Result<Arc<Consumer>> {
     let key = (cursor.stream.name().to_owned(), cursor.name.clone());
     client.consumers.lock().remove(&key);
-    let permit = client.access().authorize(&client.caller, Describe, cursor.clone())?;
-    let consumer = Arc::new(Consumer::of(&client.describe_cursor(&permit).await?)?);
+    let permit = client.session.access().authorize(&client.session.caller, Describe, cursor.clone())?;
+    let consumer = Arc::new(Consumer::of(&client.cursors().describe_cursor(&permit).await?)?);
 
     let mut consumers = client.consumers.lock();
     if consumers.len() >= REMEMBERED_MAX {
@@ -207,7 +207,7 @@ async fn deliver(
             None => {}
             Some(_) if request.no_wait && !has_some && expires.is_none() => return ends("404 No Messages"),
             Some(_) if request.no_wait && has_some => return ends("408 Request Timeout"),
-            Some(_) if flow.client.waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
+            Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
             Some(seen) => match timeout_at(until, flow.news(seen)).await {

@@ -43,8 +43,8 @@ enum Ended {
 }
 
 async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &Source) -> Result<Ended> {
-    let cursor = client.cursor_for(Describe, &source.stream, &source.cursor).await?;
-    let view = client.describe_cursor(&cursor).await?;
+    let cursor = client.session.cursor_for(Describe, &source.stream, &source.cursor).await?;
+    let view = client.cursors().describe_cursor(&cursor).await?;
     let consumer = Consumer::of(&view)?;
     let push = &consumer.config.push;
     let is_for_this = push.deliver_subject == subscriber.subject
@@ -57,7 +57,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     let flow = Flow {
         client,
         cursor: cursor.into_inner(),
-        inbox: client.inbox(&subscriber.subject).map_err(Failure::bad_request)?,
+        inbox: client.session.inbox(&subscriber.subject).map_err(Failure::bad_request)?,
         subscriber: Some((subscriber.clone(), id)),
         sent: Sent::now(Some((delivered.sequence, delivered.next))),
     };
@@ -109,7 +109,7 @@ async fn deliver(
 async fn await_answer(flow: &Flow<'_>, subscriber: &Subscriber, request: &str) -> std::result::Result<(), StreamError> {
     flow.sent.lock().stalled_by = Some(request.to_owned());
     while timeout(AGAIN, subscriber.caught_up.notified()).await.is_err() && flow.is_wanted() {
-        flow.client.settle_leases(&flow.permit()?, &[]).await?;
+        flow.client.cursors().settle_leases(&flow.permit()?, &[]).await?;
     }
     flow.sent.lock().stalled_by = None;
     Ok(())

@@ -1,7 +1,6 @@
 //! A connected client as its commands see it: who it is, which streams and groups it may use, and where replies go.
 //! Invariant: every command asks for its permits anew.
 use std::net::SocketAddr;
-use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -20,7 +19,7 @@ use super::failure::{Failure, Result};
 use super::output::{Output, STEP_WITHIN};
 
 pub struct Client {
-    shared: Arc<Shared>,
+    pub shared: Arc<Shared>,
     pub id: u64,
     /// The address that the client connected to.
     pub via: SocketAddr,
@@ -41,14 +40,6 @@ struct Login {
     visit: Option<Visit>,
 }
 
-impl Deref for Client {
-    type Target = Shared;
-
-    fn deref(&self) -> &Shared {
-        &self.shared
-    }
-}
-
 impl Client {
     pub fn new(shared: Arc<Shared>, caller: Caller, via: SocketAddr) -> Self {
         let at_first = Arc::new(caller);
@@ -66,15 +57,15 @@ impl Client {
     }
 
     pub fn access(&self) -> &Access {
-        &self.rooms.access
+        &self.shared.rooms.access
     }
 
     pub fn queues(&self) -> &Queues {
-        &self.rooms.queues
+        &self.shared.rooms.queues
     }
 
     pub fn cursors(&self) -> &Cursors {
-        &self.rooms.queues
+        self.queues().cursors()
     }
 
     pub fn caller(&self) -> Arc<Caller> {
@@ -121,12 +112,12 @@ impl Client {
     /// Sends a reply, or a part of one, and waits while the client is behind.
     pub async fn put(&self, reply: Reply) {
         if let Reply::Error(text) = &reply {
-            self.stats.note_error(text);
+            self.shared.stats.note_error(text);
         }
         self.output.put(&reply);
         drop(reply);
         // A client that has yet to log in gets no budget.
-        self.output.buffer.reserve((!self.is_stranger()).then_some(&self.budget)).await;
+        self.output.buffer.reserve((!self.is_stranger()).then_some(&self.shared.budget)).await;
     }
 
     /// A large request keeps the result for as long as it holds budget.
@@ -161,7 +152,7 @@ impl Client {
 
     /// A key that another node has created may be missing from an old image, so only a current one can call it absent.
     pub async fn confirm_absent(&self, keys: &[Bytes]) -> Result<()> {
-        if keys.iter().any(|key| self.lacks(key)) && !Box::pin(self.check_image()).await {
+        if keys.iter().any(|key| self.lacks(key)) && !Box::pin(self.shared.check_image()).await {
             return Err(Failure::Unavailable(
                 "this node cannot tell whether the key exists: it reaches no controller".to_owned(),
             ));

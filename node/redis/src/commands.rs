@@ -102,7 +102,7 @@ fn run_here(client: &Client, command: &Command, mut words: Words<'_>) -> Result<
         Verb::ClusterShards => cluster::shards(client),
         Verb::ClusterNodes => cluster::nodes(client),
         Verb::ClusterInfo => cluster::info(client),
-        Verb::ClusterMyId => cluster::name(client.node_id()).into(),
+        Verb::ClusterMyId => cluster::name(client.shared.node_id()).into(),
         Verb::ClusterKeySlot => Reply::Integer(slot(words.word()?).into()),
         _ => return Err(Failure::err(command.name.to_uppercase() + " is not supported")),
     })

@@ -65,7 +65,7 @@ pub struct Input<'a, R> {
 
 impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
     pub fn new(client: &'a Client, socket: R) -> Self {
-        let allowance = client.budget.connection();
+        let allowance = client.shared.budget.connection();
         let own = Arc::new(Semaphore::new(SMALL_BYTES));
         Self { client, socket, bytes: BytesMut::new(), decoder: Decoder::default(), own, allowance, login_until: None }
     }
@@ -153,7 +153,7 @@ impl Hold {
             tokio::select! {
                 biased;
                 held = allowance.frame_beyond_part(STEP_BYTES) => self.budget.push(held),
-                leave = client.budget.beyond() => self.beyond_budget = Some(leave),
+                leave = client.shared.budget.beyond() => self.beyond_budget = Some(leave),
             }
         }
     }

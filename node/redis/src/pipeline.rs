@@ -110,7 +110,7 @@ impl<'a> Pipeline<'a> {
         if command.kind != Kind::Login
             && let Err(failure) = self.client.admit()
         {
-            self.client.stats.note_rejected(command.name);
+            self.client.shared.stats.note_rejected(command.name);
             return self.reject(failure).await;
         }
 
@@ -129,7 +129,7 @@ impl<'a> Pipeline<'a> {
             None => self.begin(Job::new(command, request.words, hold)).await,
             Some(transaction) => {
                 drop(hold);
-                match transaction.queue(self.client, command, request).await {
+                match transaction.queue(&self.client.shared, command, request).await {
                     Ok(()) => answer(self.client, Ok(Reply::Status("QUEUED"))).await,
                     Err(failure) => self.reject(failure).await,
                 }
@@ -169,7 +169,7 @@ impl<'a> Pipeline<'a> {
             return Err(Failure::Refused("EXECABORT Transaction discarded because of previous errors.".to_owned()));
         }
         let client = self.client;
-        let _listed = client.running.list(&transaction.commands);
+        let _listed = client.shared.running.list(&transaction.commands);
         client.put(Reply::ArrayOf(transaction.commands.len())).await;
         for Queued { command, words } in std::mem::take(&mut transaction.commands) {
             let job = Job { may_block: false, ..Job::new(command, words, Hold::default()) };
@@ -244,11 +244,11 @@ async fn conclude(client: &Client, job: &Job, result: Result<Reply>) -> Flow {
 
     let took = job.began.elapsed();
     let has_failed = result.as_ref().is_err_and(|failure| *failure != Failure::End(End::Closed));
-    client.stats.note_call(job.command.name, took, has_failed);
+    client.shared.stats.note_call(job.command.name, took, has_failed);
     let label = ApiLabel { protocol: LISTENER.listener, api: job.command.name.into() };
-    client.metrics().requests.get_or_create(&label).observe(took.as_secs_f64());
+    client.shared.metrics().requests.get_or_create(&label).observe(took.as_secs_f64());
     if has_failed {
-        client.metrics().request_errors.get_or_create(&label).inc();
+        client.shared.metrics().request_errors.get_or_create(&label).inc();
     }
     answer(client, result).await
 }

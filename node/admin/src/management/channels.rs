@@ -13,7 +13,10 @@ use super::{Refusal, connections, node_name};
 use crate::gathered::GatheredJson;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
-    of_live_nodes(&rooms, views(&rooms.queues.channels(None).await, |connection| scope.has(&connection.vhost)))
+    of_live_nodes(
+        &rooms,
+        views(&rooms.queues.cursors().channels(None).await, |connection| scope.has(&connection.vhost)),
+    )
 }
 
 pub async fn of_connection(
@@ -22,11 +25,11 @@ pub async fn of_connection(
     Path(name): Path<String>,
 ) -> Result<Json<Value>, Refusal> {
     connections::find(&rooms, &scope, &name).await?;
-    Ok(Json(views(&rooms.queues.channels(None).await, |connection| connection.name == name).into()))
+    Ok(Json(views(&rooms.queues.cursors().channels(None).await, |connection| connection.name == name).into()))
 }
 
 pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
-    let all = rooms.queues.channels(None).await;
+    let all = rooms.queues.cursors().channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| {
         name(connection, channel) == wanted && scope.has(&connection.vhost)
     };
@@ -38,12 +41,12 @@ pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(wanted): Path<St
 }
 
 pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
-    let all = rooms.queues.channels(None).await;
+    let all = rooms.queues.cursors().channels(None).await;
     of_live_nodes(&rooms, consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
 pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
-    consumer_views(rooms, &rooms.queues.channels(Some(queue)).await, |_, _| true).into()
+    consumer_views(rooms, &rooms.queues.cursors().channels(Some(queue)).await, |_, _| true).into()
 }
 
 fn of_live_nodes(rooms: &Rooms, rows: Vec<Value>) -> GatheredJson<Value> {

@@ -101,9 +101,9 @@ impl Channel {
         queues.warn_unless_stream(&queue);
         let subscribed = if queue.is_stream() {
             let reader = self.following(&queue, &consume.arguments, consume.no_ack)?;
-            queues.follow(&queue, reader, events).await
+            queues.cursors().follow(&queue, reader, events).await
         } else {
-            queues.consume(&queue, spec, events).await
+            queues.cursors().consume(&queue, spec, events).await
         };
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
         let backlog = VecDeque::new();
@@ -122,7 +122,7 @@ impl Channel {
         let queue = self.named(Read, &get.queue)?;
         self.all_arrived().await;
         loop {
-            let got = self.session.rooms().queues.get(&queue).await;
+            let got = self.session.rooms().queues.cursors().get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
             let Some(Got { delivered, remaining, subscription }) = got else {
                 self.put(basic::GetEmpty {});

@@ -163,10 +163,11 @@ impl Channel {
         let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
             return self.cancel(tag);
         };
-        let is_last = queue.spec.auto_delete && queues.counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
+        let is_last =
+            queue.spec.auto_delete && queues.cursors().counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
         self.cancel(tag);
         if is_last {
-            queues.is_deleted_within(&queue, DELETED_WITHIN).await;
+            queues.cursors().is_deleted_within(&queue, DELETED_WITHIN).await;
         }
     }
 

@@ -24,7 +24,7 @@ impl Channel {
             Method::Delete(delete) => self.delete_queue(&delete).await,
             Method::Purge(purge) => {
                 let queue = self.named(Read, &purge.queue)?;
-                let purged = self.session.rooms().queues.purge(&queue).await;
+                let purged = self.session.rooms().queues.cursors().purge(&queue).await;
                 let message_count = purged.map_err(|error| unanswered(&queue, error))?;
                 self.answer(queue::PurgeOk { message_count: clamp(message_count) }, purge.no_wait);
                 Ok(())
@@ -89,7 +89,7 @@ impl Channel {
         self.last_queue.clone_from(&queue.name);
         if !declare.no_wait {
             // A new queue is empty. Only a passive declaration is made for its counts, and fails without them.
-            let counts = if is_new { Ok(QueueCounts::default()) } else { rooms.queues.counts(&queue).await };
+            let counts = if is_new { Ok(QueueCounts::default()) } else { rooms.queues.cursors().counts(&queue).await };
             let QueueCounts { ready, consumers, .. } = match counts {
                 Err(error) if declare.passive => return Err(unanswered(&queue, error)),
                 counts => counts.unwrap_or_default(),

@@ -68,7 +68,7 @@ async fn configure(request: &Request, resource: ConfigResource, offers: &[Offer]
     }
 
     let changes =
-        request.cluster.change_configs(&request.caller, resource, set, unset, !request.is_confirmed()).await?;
+        request.rooms.cluster.change_configs(&request.caller, resource, set, unset, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Changed {}.", counted(changes.len() as u64, "config")), next));
     }

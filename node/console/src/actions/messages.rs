@@ -55,7 +55,7 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn produce(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
-    let record = request.log.admit_record(&NewRecord {
+    let record = request.rooms.log.admit_record(&NewRecord {
         topic: request.authorize(Write, topic.clone())?,
         partition: request.number("partition")?,
         key: request.given("key").map(str::as_bytes),
@@ -85,7 +85,7 @@ async fn publish(request: &Request) -> Result<Step> {
         &properties,
         body,
     )?;
-    let routing = request.queues.admit(message)?.route().await?;
+    let routing = request.rooms.queues.admit(message)?.route().await?;
 
     let Some(first) = routing.queues().next().cloned() else {
         return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));

@@ -55,7 +55,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
     if !request.is_confirmed() {
-        let wanted = wanted.min(request.queues.counts(&queue).await?.ready);
+        let wanted = wanted.min(request.rooms.queues.cursors().counts(&queue).await?.ready);
         let targets = match &to {
             Some(to) => html! { p { "All go to " (queue_link(to)) "." } },
             None => origins(request, &queue, wanted).await?,
@@ -74,7 +74,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 
     let before = request.number("moved")?.unwrap_or(0_u64);
     let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
-    let round = request.queues.redrive(&request.caller, &queue, to.as_ref(), limit, Some(rate)).await;
+    let round = request.rooms.queues.redrive(&request.caller, &queue, to.as_ref(), limit, Some(rate)).await;
     let round = round.map_err(|error| {
         let Failure { status, message } = error.into();
         Failure::new(status, format!("stopped after {}: {message}", counted(before, "message")))
@@ -101,7 +101,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 }
 
 async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Markup> {
-    let origins = request.queues.origins(queue, wanted as usize).await?;
+    let origins = request.rooms.queues.origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
         @for (origin, messages) in &origins {
@@ -123,8 +123,9 @@ async fn seek(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
-        let log = request.queues.plan_seek(&queue, position).await?;
-        let skipped = if log.offset == log.end { request.queues.counts(&queue).await?.ready } else { 0 };
+        let log = request.rooms.queues.plan_seek(&queue, position).await?;
+        let skipped =
+            if log.offset == log.end { request.rooms.queues.cursors().counts(&queue).await?.ready } else { 0 };
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
@@ -133,7 +134,7 @@ async fn seek(request: &Request) -> Result<Step> {
         }));
     }
 
-    let ready = request.queues.seek(&queue, position).await?.after.ready;
+    let ready = request.rooms.queues.seek(&queue, position).await?.after.ready;
     Ok(Step::Done(format!("Moved the cursor: {} ready.", counted(ready, "message")), queue_url("queue", &queue)))
 }
 
@@ -141,11 +142,11 @@ async fn purge(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     require_cursor(&queue)?;
     if !request.is_confirmed() {
-        let counts = request.queues.counts(&queue).await?;
+        let counts = request.rooms.queues.cursors().counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");
         let message = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
         return Ok(Step::Warning(paragraph(message)));
     }
-    let dropped = request.queues.purge(&queue).await?;
+    let dropped = request.rooms.queues.cursors().purge(&queue).await?;
     Ok(Step::Done(format!("Dropped {}.", counted(dropped, "message")), queue_url("queue", &queue)))
 }

@@ -112,7 +112,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
     }
     let configs = topic.configs.clone();
 
-    let topic = request.cluster.create_topic(&request.caller, topic, !request.is_confirmed()).await?;
+    let topic = request.rooms.cluster.create_topic(&request.caller, topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
         notes.push(format!("A topic with two replicas stops while either is away. {RAISE_REPLICAS}"));
     }
@@ -128,18 +128,18 @@ async fn delete_topic(request: &Request) -> Result<Step> {
     let topic = request.authorize(Delete, request.topic()?)?;
     if !request.is_confirmed() {
         let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-        let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
+        let states = request.rooms.log.states(logs, Whence::At(SeekTo::End)).await;
         let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " with all records, for good." }
             @if states.len() == topic.partitions.len() { p { "It has up to " (counted(offsets, "record")) "." } }
             @else { p { "A leader does not answer, so the number of records is unknown." } }
-            @if let Some(queue) = request.image().queue_of_topic(topic.id) {
+            @if let Some(queue) = request.rooms.image().queue_of_topic(topic.id) {
                 p { "The queue " (queue_link(queue)) " lives in this topic, and goes with it." }
             }
         }));
     }
-    request.cluster.delete_topic(&request.caller, topic.id).await?;
+    request.rooms.cluster.delete_topic(&request.caller, topic.id).await?;
     Ok(Step::Done(format!("Deleted topic {}.", topic.name), url("topics", &[])))
 }
 
@@ -152,20 +152,20 @@ async fn create_queue(request: &Request) -> Result<Step> {
         auto_delete: false,
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
-    may_change(request, request.queues.preview_queue(&wanted)?)?;
+    may_change(request, request.rooms.queues.preview_queue(&wanted)?)?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    let queue = request.queues.declare_queue_of(&request.caller, wanted).await?;
+    let queue = request.rooms.queues.declare_queue_of(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
 }
 
 async fn delete_queue(request: &Request) -> Result<Step> {
     let queue = request.authorize(Configure, request.queue()?)?;
     if !request.is_confirmed() {
-        let counts = request.queues.queue_stats(&queue).await.map(|stats| stats.counts);
+        let counts = request.rooms.queues.cursors().queue_stats(&queue).await.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the queue with its messages and bindings, for good." }
             @if let Some(counts) = counts {
@@ -174,7 +174,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
             } @else { p { "The leader does not answer, so the number of messages is unknown." } }
         }));
     }
-    request.queues.delete_this_queue(&queue).await?;
+    request.rooms.queues.delete_this_queue(&queue).await?;
     Ok(Step::Done(format!("Deleted queue {}.", queue.name), url("queues", &[])))
 }
 
@@ -196,19 +196,20 @@ async fn create_exchange(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    request.queues.declare_exchange(&request.caller, request.vhost(), name, spec).await?;
+    request.rooms.queues.declare_exchange(&request.caller, request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
 }
 
 async fn delete_exchange(request: &Request) -> Result<Step> {
     let name = request.text("exchange");
     request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
-    let exchange = request.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+    let exchange =
+        request.rooms.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
     if !request.is_confirmed() {
         let bindings = counted(exchange.bindings.len() as u64, "binding");
         return Ok(Step::Warning(paragraph(format!("Deletes the exchange with {bindings}. Queues stay."))));
     }
-    request.queues.delete_exchange(&request.caller, request.vhost(), name, false).await?;
+    request.rooms.queues.delete_exchange(&request.caller, request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))
 }
 
@@ -217,13 +218,13 @@ async fn bind(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding], false)) }));
     }
-    request.queues.bind(&request.caller, request.vhost(), binding).await?;
+    request.rooms.queues.bind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
 async fn unbind(request: &Request) -> Result<Step> {
     let typed = binding(request)?;
-    let source = request.queues.exchange(request.vhost(), &typed.source);
+    let source = request.rooms.queues.exchange(request.vhost(), &typed.source);
     let source = source.ok_or_else(|| Failure::missing("exchange", &typed.source))?;
 
     let mut candidates =
@@ -241,7 +242,7 @@ async fn unbind(request: &Request) -> Result<Step> {
             html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding], false)) },
         ));
     }
-    request.queues.unbind(&request.caller, request.vhost(), binding).await?;
+    request.rooms.queues.unbind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 

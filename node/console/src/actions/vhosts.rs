@@ -67,14 +67,14 @@ async fn create_vhost(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}”, unless it exists."))));
     }
-    request.queues.add_vhost(&request.caller, name).await?;
+    request.rooms.queues.add_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
 }
 
 async fn delete_vhost(request: &Request) -> Result<Step> {
     request.operating()?;
     let name = request.required("vhost")?;
-    let found = request.queues.vhost_reports().into_iter().find(|vhost| vhost.name == name);
+    let found = request.rooms.queues.vhost_reports().into_iter().find(|vhost| vhost.name == name);
     let vhost = found.ok_or_else(|| Failure::missing("virtual host", name))?;
     if !request.is_confirmed() {
         let queues = counted(vhost.queues as u64, "queue");
@@ -82,7 +82,7 @@ async fn delete_vhost(request: &Request) -> Result<Step> {
         let message = format!("Deletes {queues} with all messages, {exchanges} and the policies, for good.");
         return Ok(Step::Warning(paragraph(message + " The connections to this virtual host are closed.")));
     }
-    request.queues.drop_vhost(&request.caller, name).await?;
+    request.rooms.queues.drop_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
 }
 
@@ -112,7 +112,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
             p { "Queues follow it at once. A length limit or an expiry can delete messages, for good." }
         }));
     }
-    request.queues.set_policy(&request.caller, wanted).await?;
+    request.rooms.queues.set_policy(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Set policy {name}."), url("policies", &[])))
 }
 
@@ -123,13 +123,13 @@ async fn delete_policy(request: &Request) -> Result<Step> {
         let message = format!("Deletes the policy of {queues}. The next policy that matches takes its place.");
         return Ok(Step::Warning(paragraph(message)));
     }
-    request.queues.drop_policy(&request.caller, request.vhost(), name).await?;
+    request.rooms.queues.drop_policy(&request.caller, request.vhost(), name).await?;
     Ok(Step::Done(format!("Deleted policy {name}."), url("policies", &[])))
 }
 
 fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
     let is_it = |report: &PolicyReport| report.policy.vhost == request.vhost() && report.policy.name == name;
-    request.queues.policy_reports().into_iter().find(is_it).ok_or_else(|| Failure::missing("policy", name))
+    request.rooms.queues.policy_reports().into_iter().find(is_it).ok_or_else(|| Failure::missing("policy", name))
 }
 
 async fn close_connection(request: &Request) -> Result<Step> {

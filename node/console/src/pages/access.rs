@@ -20,9 +20,9 @@ const DETAILS: [[&str; 3]; 4] = [
 ];
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let missing = request.cluster.missing_rights().await;
-    let security = request.image().security().clone();
-    let (tone, mode, refusals) = match request.access.switches().authorization {
+    let missing = request.rooms.cluster.missing_rights().await;
+    let security = request.rooms.image().security().clone();
+    let (tone, mode, refusals) = match request.rooms.access.switches().authorization {
         Authorization::Open => ("warn", "The cluster is open: no rule is in force.", "Clients without a login"),
         Authorization::Watch => {
             ("warn", "The cluster serves what no rule allows, and lists it here.", "Closing would refuse")
@@ -104,7 +104,7 @@ fn decide(request: &Request, user: &str) -> Result<Decision> {
     let kind = Kind::named(request.text("kind")).ok_or_else(|| word("kind"))?;
     let address = request.given("host").map(str::parse).transpose().map_err(Failure::invalid)?;
     let resource = Resource::named(kind, request.text("name"), request.vhost(), request.given("key"));
-    Ok(request.cluster.decide(Asker { user, address }, operation, resource))
+    Ok(request.rooms.cluster.decide(Asker { user, address }, operation, resource))
 }
 
 fn users(request: &Request, security: &Security) -> Markup {

@@ -52,7 +52,7 @@ pub async fn search(request: &Request) -> Result<Page> {
 /// The newest records, or those beside a place.
 async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
     let (towards, place) = turn(request).unwrap_or((Towards::Older, ""));
-    let page = request.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
+    let page = request.rooms.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
         span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", the newest first." }
         @if let Some(place) = &page.newer { (button(&request.with(&[("newer", place), ("older", "")]), "Newer")) }
@@ -83,7 +83,7 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
 
     let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
     let wanted = ROWS - before % ROWS;
-    let found = request.log.search(&mut search, wanted).await?;
+    let found = request.rooms.log.search(&mut search, wanted).await?;
     let total = before + found.len();
     let is_full = found.len() == wanted;
 

@@ -15,10 +15,11 @@ pub fn page(request: &Request) -> Page {
 }
 
 pub fn examples(request: &Request) -> Markup {
-    let image = request.image();
+    let image = request.rooms.image();
     let addresses = |kind| image.nodes.keys().filter_map(|node| request.address(*node, kind)).collect::<Vec<_>>();
     let kafka = addresses(ListenerKind::Kafka).join(",");
-    let amqp = request.address(request.node_id(), ListenerKind::Amqp).or_else(|| addresses(ListenerKind::Amqp).pop());
+    let amqp =
+        request.address(request.rooms.node_id(), ListenerKind::Amqp).or_else(|| addresses(ListenerKind::Amqp).pop());
     let languages: Vec<_> = EXAMPLES.split("=== ").filter_map(|section| section.split_once('\n')).collect();
     let (chosen, code) = *languages.iter().find(|(name, _)| *name == request.text("language")).unwrap_or(&languages[0]);
     let (kafka_code, amqp_code) = code.split_once("---\n").unwrap_or_default();

@@ -14,7 +14,8 @@ use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, 
 
 pub async fn list(request: &Request) -> Result<Page> {
     let node = request.number::<u32>("node")?;
-    let (all, blocked) = tokio::join!(request.cluster.gather_connections(), request.cluster.blocked_connections());
+    let (all, blocked) =
+        tokio::join!(request.rooms.cluster.gather_connections(), request.rooms.cluster.blocked_connections());
     let is_wanted = wanted(request);
     let connections = all.rows.iter().filter(|it| is_wanted(it) && node.is_none_or(|node| node == it.node.0));
 
@@ -56,20 +57,23 @@ pub async fn list(request: &Request) -> Result<Page> {
 }
 
 pub async fn channels(request: &Request) -> Result<Page> {
-    let mut all = request.queues.channels(None).await;
+    let mut all = request.rooms.queues.cursors().channels(None).await;
     let is_wanted = wanted(request);
     all.by_connection.retain(|(connection, _)| is_wanted(connection));
 
     let body = html! {
-        (incomplete(request.cluster.lacking_clients(|node| request.is_alive(node)).as_deref()))
+        (incomplete(request.rooms.cluster.lacking_clients(|node| request.rooms.is_alive(node)).as_deref()))
         div.card { (channel_table(request, &all)) }
     };
     Ok(Page::live("connections", "Channels", html! { (filter(request)) (button("connections", "Connections")) }, body))
 }
 
 pub async fn one(request: &Request) -> Result<Page> {
-    let (connection, mut channels, blocked) =
-        tokio::join!(request.connection(), request.queues.channels(None), request.cluster.blocked_connections());
+    let (connection, mut channels, blocked) = tokio::join!(
+        request.connection(),
+        request.rooms.queues.cursors().channels(None),
+        request.rooms.cluster.blocked_connections()
+    );
     let connection = connection?;
     channels.by_connection.retain(|(other, _)| other.name == connection.name);
 
@@ -125,7 +129,7 @@ fn channel_table(request: &Request, all: &Channels) -> Markup {
 }
 
 fn consumer_table(request: &Request, all: &Channels) -> Markup {
-    let image = request.image();
+    let image = request.rooms.image();
     let mut consumers = Vec::new();
     for (_, channel) in each(all) {
         for (tag, consumer) in &channel.consumers {

@@ -22,7 +22,8 @@ const MESSAGES: usize = 15;
 
 pub async fn list(request: &Request) -> Result<Page> {
     let topic = request.given("topic").map(|_| request.topic()).transpose()?;
-    let Gathered { rows: mut cursors, lacks } = request.queues.gather_cursors(&request.caller, topic.as_deref()).await;
+    let Gathered { rows: mut cursors, lacks } =
+        request.rooms.queues.cursors().gather_cursors(&request.caller, topic.as_deref()).await;
     let matches = request.filter();
     cursors.retain(|cursor| matches(&cursor.name) || matches(&cursor.stream));
 
@@ -56,10 +57,10 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let NamedCursorDetail { cursor, consumers } = request.queues.cursor_detail(&named).await?;
+    let NamedCursorDetail { cursor, consumers } = request.rooms.queues.cursors().cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
-    let peeked = match request.access.offer(&request.caller, Read, named.into_inner()) {
-        Some(readable) => Some(request.queues.peek_cursor(&readable, from, MESSAGES + 1).await),
+    let peeked = match request.rooms.access.offer(&request.caller, Read, named.into_inner()) {
+        Some(readable) => Some(request.rooms.queues.cursors().peek_cursor(&readable, from, MESSAGES + 1).await),
         None => None,
     };
 

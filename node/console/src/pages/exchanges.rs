@@ -13,7 +13,7 @@ use crate::text::{count, optional, url};
 use crate::widgets::{badge, button, card, figures, filter, narrowed, numbers, paged};
 
 pub fn list(request: &Request) -> Page {
-    let image = request.image();
+    let image = request.rooms.image();
     let mut exchanges = Vec::new();
     for (name, vhost) in image.topology.vhosts.iter().filter(|(name, _)| request.shows_vhost(name)) {
         exchanges.extend(vhost.exchanges.values().map(|exchange| (&**name, &**exchange)));
@@ -47,7 +47,8 @@ pub fn list(request: &Request) -> Page {
 
 pub fn one(request: &Request) -> Result<Page> {
     let name = request.text("exchange");
-    let exchange = request.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+    let exchange =
+        request.rooms.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
     let body = html! {
         (figures(&[
             ("Type", exchange.spec.type_name().to_owned()),

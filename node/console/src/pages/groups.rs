@@ -17,7 +17,7 @@ use crate::widgets::{ROWS, badge, button, card, figures, filter, incomplete, lag
 const COLOURS: usize = 6;
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let Gathered { rows: mut groups, lacks } = request.groups.gather_groups().await;
+    let Gathered { rows: mut groups, lacks } = request.rooms.groups.gather_groups().await;
     let matches = request.filter();
     groups.retain(|group| matches(&group.group));
 

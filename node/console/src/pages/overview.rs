@@ -15,8 +15,8 @@ use crate::widgets::{button, card, incomplete, lag_cells, link, numbers, queue_l
 const LARGEST: usize = 5;
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let (survey, charts) = tokio::join!(request.monitor.survey(), history(request, Subject::Cluster, "Backlog"));
-    let is_empty = request.image().topics.values().all(|topic| topic.name.starts_with("__"));
+    let (survey, charts) = tokio::join!(request.rooms.monitor.survey(), history(request, Subject::Cluster, "Backlog"));
+    let is_empty = request.rooms.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let body = html! {
         @if survey.findings.is_empty() && survey.backlogs.is_empty() {
             p.notice.good { b { "All is well." } " Every node serves, and no consumer is behind." }

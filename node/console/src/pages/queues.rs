@@ -29,9 +29,9 @@ const MESSAGES: usize = 15;
 const DEAD: &str = "Dead";
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let all_stats = request.queues.all_queue_stats().await;
+    let all_stats = request.rooms.queues.cursors().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
-    let image = request.image();
+    let image = request.rooms.image();
     let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let queues = queues.filter(|it| (matches(&it.name) || matches(&it.vhost)) && request.shows_vhost(&it.vhost));
@@ -45,7 +45,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     });
 
     let has_deaths = queues.iter().any(|queue| stats(queue).is_some_and(|stats| stats.dead.all() > 0));
-    let mut routes = if has_deaths { request.queues.dead_letter_routes().await } else { Vec::new() };
+    let mut routes = if has_deaths { request.rooms.queues.dead_letter_routes().await } else { Vec::new() };
     routes.retain(|route| all_stats.get(&route.target).is_some_and(|stats| stats.counts.ready > 0));
 
     let rows = html! {
@@ -82,22 +82,22 @@ pub async fn one(request: &Request) -> Result<Page> {
     }
 
     let from = request.number("from")?.unwrap_or(0);
-    let permit = request.access.offer(&request.caller, Read, queue.clone());
+    let permit = request.rooms.access.offer(&request.caller, Read, queue.clone());
     let cursor = async {
         match &permit {
-            Some(queue) => request.queues.cursor_with_records(queue, from, MESSAGES + 1).await,
-            None => request.queues.cursor(&queue, from, 0).await,
+            Some(queue) => request.rooms.queues.cursors().cursor_with_records(queue, from, MESSAGES + 1).await,
+            None => request.rooms.queues.cursors().cursor(&queue, from, 0).await,
         }
     };
     let (report, cursor, consumers, charts) = tokio::join!(
-        request.queues.queue_report(&queue),
+        request.rooms.queues.queue_report(&queue),
         cursor,
-        request.queues.consumers(&queue),
+        request.rooms.queues.cursors().consumers(&queue),
         history(request, Subject::Queue(queue.partition_group), "Backlog"),
     );
     let mut targets = Vec::new();
     if report.stats.is_some_and(|stats| stats.dead.all() > 0) {
-        targets = request.queues.dead_letter_targets(&queue).await;
+        targets = request.rooms.queues.dead_letter_targets(&queue).await;
         targets.truncate(ROWS);
     }
     let dead_letters = dead_letters(request, &targets).await;
@@ -137,8 +137,8 @@ pub async fn one(request: &Request) -> Result<Page> {
 /// A stream has no cursor, so its messages are shown as the records of its topic.
 async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
-        request.queues.queue_report(queue),
-        request.queues.consumers(queue),
+        request.rooms.queues.queue_report(queue),
+        request.rooms.queues.cursors().consumers(queue),
         history(request, Subject::Queue(queue.partition_group), "Backlog"),
     );
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
@@ -173,7 +173,7 @@ fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
 
 /// A notice for each of the dead-letter queues in which messages are ready.
 async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
-    let stats = join_all(targets.iter().map(|target| request.queues.queue_stats(target))).await;
+    let stats = join_all(targets.iter().map(|target| request.rooms.queues.cursors().queue_stats(target))).await;
     html! {
         @for (target, stats) in targets.iter().zip(stats) {
             @if let Some(ready @ 1..) = stats.filter(|_| !target.is_stream()).map(|stats| stats.counts.ready) {
@@ -249,7 +249,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
     let body = html! {
         (table(&["Reason", "#Messages"], "No deaths are known.", rows))
         @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
-        @if request.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
+        @if request.rooms.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
     };
@@ -257,7 +257,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
 }
 
 fn sources(request: &Request, queue: &Queue) -> Markup {
-    let image = request.image();
+    let image = request.rooms.image();
     let destination = Destination::Queue(queue.name.clone());
     let vhost = image.topology.vhost(&queue.vhost).into_iter();
     let all: Vec<_> = vhost.flat_map(|vhost| vhost.bindings_to(&destination)).map(|binding| &**binding).collect();

@@ -11,7 +11,6 @@ use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::log::RecordView;
-use node_core::rooms::Rooms;
 use serde_json::Value;
 
 use super::browse::{controls, turn};
@@ -33,10 +32,10 @@ pub async fn page(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
     let (index, mut record) = find(request, &topic).await?;
     let (value, state) = tokio::join!(
-        request.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
-        request.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
+        request.rooms.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
+        request.rooms.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
     );
-    let image = request.image();
+    let image = request.rooms.image();
     let queue = image.queue_of_topic(topic.id);
 
     let deaths = take_deaths(&mut record);
@@ -76,7 +75,7 @@ pub async fn download(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
     let (index, RecordView { partition, offset, value_bytes, .. }) = find(request, &topic).await?;
 
-    let source = (Rooms::clone(request), request.caller.clone(), Arc::clone(&topic));
+    let source = (request.rooms.clone(), request.caller.clone(), Arc::clone(&topic));
     let parts = futures::stream::try_unfold(0, move |from| {
         let (rooms, caller, topic) = source.clone();
         async move {
@@ -105,14 +104,14 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
     let partition = request.number("partition")?.unwrap_or(0);
     let mut offset = request.number("offset")?.unwrap_or(0);
     if let Some((towards, place)) = turn(request) {
-        let mut found = request.log.browse(topic, Some(partition), place, towards, 1).await?;
+        let mut found = request.rooms.log.browse(topic, Some(partition), place, towards, 1).await?;
         if let Some(failure) = found.failure {
             return Err(failure.into());
         }
         offset = found.records.pop().ok_or_else(|| Failure::missing("further record beside offset", place))?.offset;
     }
 
-    let record = request.log.record(topic, partition, offset).await?;
+    let record = request.rooms.log.record(topic, partition, offset).await?;
     Ok((partition, record))
 }
 
@@ -168,7 +167,7 @@ fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Mark
             @let queue = text(&death["queue"]);
             @let keys: Vec<_> = death["routing-keys"].as_array().into_iter().flatten().map(text).collect();
             tr {
-                td.name { @match vhost.and_then(|vhost| request.queues.queue(vhost, &queue)) {
+                td.name { @match vhost.and_then(|vhost| request.rooms.queues.queue(vhost, &queue)) {
                     Some(queue) => { (queue_link(&queue)) }
                     None => { (queue) }
                 } }

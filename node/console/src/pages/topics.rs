@@ -27,7 +27,7 @@ const READERS_MAX: usize = 3;
 type States = BTreeMap<GroupId, LogState>;
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let image = request.image();
+    let image = request.rooms.image();
     let matches = request.filter();
     let mut topics: Vec<&Topic> =
         image.topics.values().map(|topic| &**topic).filter(|it| !it.is_internal() && matches(&it.name)).collect();
@@ -41,7 +41,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     }
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
     let (states, groups) =
-        tokio::join!(request.log.states(logs, Whence::At(SeekTo::End)), request.groups.gather_groups());
+        tokio::join!(request.rooms.log.states(logs, Whence::At(SeekTo::End)), request.rooms.groups.gather_groups());
     if needs_all {
         topics = listing.page(topics, |topic| keys(topic, &states));
     }
@@ -100,14 +100,14 @@ fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u
 
 pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
-    let image = request.image();
+    let image = request.rooms.image();
     let queue = image.queue_of_topic(topic.id);
     let (charts, partitions, groups, named, stats) = tokio::join!(
         history(request, Subject::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
-        request.groups.gather_groups(),
-        request.queues.gather_cursors(&request.caller, Some(&topic)),
-        async { request.queues.queue_stats(queue?).await },
+        request.rooms.groups.gather_groups(),
+        request.rooms.queues.cursors().gather_cursors(&request.caller, Some(&topic)),
+        async { request.rooms.queues.cursors().queue_stats(queue?).await },
     );
     let mut listing = Listing::new(request, "readers", ["Cursor", "#Lag", "#Behind"]);
     let readers = listing.page(readers(&groups.rows, &topic), |(group, lag)| {
@@ -157,13 +157,13 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
 
 async fn partitions(request: &Request, topic: &Topic) -> Markup {
     let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-    let states = request.log.states(logs, Whence::At(SeekTo::End)).await;
+    let states = request.rooms.log.states(logs, Whence::At(SeekTo::End)).await;
     let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
     let partitions = listing.page(topic.partitions.iter().enumerate(), |(index, placed)| {
         let state = states.get(&placed.group);
         [
             Key::number(*index),
-            Key::known(request.leader(placed.group).node.map(|node| node.0)),
+            Key::known(request.rooms.leader(placed.group).node.map(|node| node.0)),
             Key::Unknown,
             Key::known(state.map(|state| state.start)),
             Key::known(state.map(|state| state.end)),
@@ -176,7 +176,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
             @let state = states.get(&placed.group);
             tr {
                 td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
-                td { (leader(request.leader(placed.group).node)) }
+                td { (leader(request.rooms.leader(placed.group).node)) }
                 td { (replicas(request, placed)) }
                 (numbers(&[
                     known(state.map(|state| count(state.start))),
@@ -190,10 +190,10 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
 }
 
 fn replicas(request: &Request, placed: &Partition) -> Markup {
-    let behind = request.cluster.behind(placed.group);
+    let behind = request.rooms.cluster.behind(placed.group);
     html! {
         span.badges { @for node in placed.nodes() {
-            @if !request.is_alive(node) { (badge("bad", &format!("{node} down"))) }
+            @if !request.rooms.is_alive(node) { (badge("bad", &format!("{node} down"))) }
             @else if behind.contains(&node) { (badge("warn", &format!("{node} behind"))) }
             @else { (badge("good", &node.to_string())) }
         } }
@@ -203,7 +203,7 @@ fn replicas(request: &Request, placed: &Partition) -> Markup {
 fn configs(request: &Request, topic: &Topic) -> Markup {
     let mut main = Vec::new();
     let mut others = Vec::new();
-    for config in request.image().describe_topic(topic, Some(request.node_id()), &Default::default()) {
+    for config in request.rooms.image().describe_topic(topic, Some(request.rooms.node_id()), &Default::default()) {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };
         list.push((config.name.to_owned(), optional(config.value.map(|value| settings::config(config.name, &value)))));

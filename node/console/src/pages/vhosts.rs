@@ -12,7 +12,7 @@ use crate::text::{count, url};
 use crate::widgets::{button, filter, narrowed, numbers};
 
 pub fn list(request: &Request) -> Page {
-    let image = request.image();
+    let image = request.rooms.image();
     let matches = request.filter();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| matches(name));
     let vhosts = vhosts.map(|(name, it)| (&**name, it, [it.queues.len(), it.exchanges.len(), it.policies.len()]));
@@ -49,7 +49,7 @@ pub fn list(request: &Request) -> Page {
 
 pub fn policies(request: &Request) -> Page {
     let matches = request.filter();
-    let mut reports = request.queues.policy_reports();
+    let mut reports = request.rooms.queues.policy_reports();
     reports.retain(|report| matches(&report.policy.name) && request.shows_vhost(&report.policy.vhost));
 
     let heads = ["Policy", "Pattern", "=Definition", "Applies to", "#Priority", "#Queues", ""];

@@ -161,7 +161,7 @@ impl Monitor {
             }
         }
 
-        for (queue, stats) in self.queues.queues_led_here(None) {
+        for (queue, stats) in self.queues.cursors().queues_led_here(None) {
             let log = queue.partition_group;
             if !self.leads(log) || queue.is_stream() {
                 continue;

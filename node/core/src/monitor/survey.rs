@@ -33,7 +33,7 @@ impl Monitor {
             let (nodes, mut groups, all_stats, routes) = tokio::join!(
                 self.cluster.nodes_with_state(),
                 self.groups.gather_groups(),
-                self.queues.all_queue_stats(),
+                self.queues.cursors().all_queue_stats(),
                 self.queues.dead_letter_routes(),
             );
 

@@ -42,7 +42,9 @@ impl Queues {
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
         let counts = self.counts_after_letters(queue).await?;
-        if conditions.unused && (counts.consumers > 0 || !self.readers(Some(queue.partition_group)).await.is_empty()) {
+        if conditions.unused
+            && (counts.consumers > 0 || !self.cursors().readers(Some(queue.partition_group)).await.is_empty())
+        {
             return Err(NotDeleted::InUse(Arc::clone(queue)));
         }
         if conditions.empty && counts.ready + counts.delayed + counts.dead_pending > 0 {
@@ -66,7 +68,7 @@ impl Queues {
         let mut fewest = u64::MAX;
         let mut moved = Instant::now();
         loop {
-            let counts = self.counts(queue).await?;
+            let counts = self.cursors().counts(queue).await?;
             if counts.dead_pending < fewest {
                 fewest = counts.dead_pending;
                 moved = Instant::now();

@@ -71,7 +71,7 @@ impl Queues {
             Ok(Request::Reply(secret)) => {
                 Box::pin(ready((self.0.replies.put(secret, parts.into_iter().next()), Vec::new())))
             }
-            Ok(request) => self.serve_request(from, group, request, parts),
+            Ok(request) => self.cursors().serve_request(from, group, request, parts),
             Err(error) => return Box::pin(ready(Err(Refusal::failed(error)))),
         };
         Box::pin(async move {

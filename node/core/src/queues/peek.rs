@@ -84,7 +84,7 @@ impl Queues {
         count: usize,
     ) -> Result<(Vec<Peeked>, Vec<Bytes>), ConsumeError> {
         if queue.is_stream() {
-            let page = self.look(queue, Span::tail(Mark::Offset(from), count)).await?;
+            let page = self.cursors().look(queue, Span::tail(Mark::Offset(from), count)).await?;
             let ready = |(part, Entry { position, batch, .. })| {
                 let offset = position.offset;
                 (
@@ -95,7 +95,7 @@ impl Queues {
             return Ok((0..).zip(page.entries).map(ready).unzip());
         }
 
-        match self.ask_queue(queue, Request::Peek { from, count: count as u32 }).await? {
+        match self.cursors().ask_queue(queue, Request::Peek { from, count: count as u32 }).await? {
             (Response::Peeked(peeked), parts) => Ok((peeked, parts)),
             (other, _) => Err(ConsumeError::unexpected(&other)),
         }

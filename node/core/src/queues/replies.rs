@@ -161,8 +161,14 @@ impl Queues {
         let since = Instant::now();
         // A reply belongs to no queue, so the receiver ignores the group.
         let request = Request::Reply(to.secret);
-        let send =
-            move || queues.send_request(to.node, GroupId::CONTROLLER, request.clone(), batch.iter().cloned().collect());
+        let send = move || {
+            queues.cursors().send_request(
+                to.node,
+                GroupId::CONTROLLER,
+                request.clone(),
+                batch.iter().cloned().collect(),
+            )
+        };
         let mut answer = send();
         async move {
             loop {

@@ -75,7 +75,7 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
-    let subscription = rooms.queues.consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
+    let subscription = rooms.queues.cursors().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
 
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(rooms.clock().wall_ms(), None, Some(b"job"));

@@ -70,7 +70,7 @@ impl Subjects {
     /// Runs a link to each other node once any node serves subjects, and enters the cursors that push. Never returns.
     pub async fn keep_links(self) {
         let mut images = self.image_watch();
-        let mut offers = self.offers();
+        let mut offers = self.cursors().offers();
         let mut offered = Offers::new();
         let mut running = FuturesUnordered::new();
         loop {

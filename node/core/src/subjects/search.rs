@@ -8,7 +8,7 @@ use model::subject;
 
 use super::{Session, StreamFailure};
 use crate::access::{Delete, Permit, Read};
-use crate::cursors::{Cursors, Entry, Keep, Mark, Span, Stream, StreamError, Trim};
+use crate::cursors::{Entry, Keep, Mark, Span, Stream, StreamError, Trim};
 
 const PAGE: usize = 4_096;
 /// About a million subjects.
@@ -42,13 +42,19 @@ impl Session {
 
     pub(super) async fn purge_log(&self, stream: &Permit<Delete, Stream>, purge: Purge) -> Result<u64, StreamError> {
         // The end is fixed first, so that a call which is repeated takes no newer message.
-        let end = self.describe(&Permit::node(Stream::clone(stream))).await?.next.min(purge.before.unwrap_or(i64::MAX));
+        let end = self
+            .subjects
+            .cursors()
+            .describe(&Permit::node(Stream::clone(stream)))
+            .await?
+            .next
+            .min(purge.before.unwrap_or(i64::MAX));
         let Some(pattern) = purge.pattern.filter(|pattern| pattern != subject::REST) else {
             let trim = Trim { keep: Keep::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
-            return Cursors::trim(self, stream, trim).await;
+            return self.subjects.cursors().trim(stream, trim).await;
         };
 
-        let _one_of_few = self.0.searches.acquire().await;
+        let _one_of_few = self.subjects.0.searches.acquire().await;
         let reading = Permit::node(Stream::clone(stream));
         let mut left = 0..end;
         let mut kept = 0;
@@ -58,7 +64,7 @@ impl Session {
             kept += keeps;
             let going: Vec<Position> = entries.iter().skip(keeps as usize).map(|entry| entry.position).collect();
             if !going.is_empty() {
-                removed += self.erase(stream, going).await?;
+                removed += self.subjects.cursors().erase(stream, going).await?;
             }
         }
         Ok(removed)
@@ -68,9 +74,9 @@ impl Session {
     pub async fn delete_message(&self, stream: &Permit<Delete, Stream>, offset: i64) -> Result<bool, StreamFailure> {
         self.listening(stream)?;
         let span = Span { to: Mark::Offset(offset + 1), confirmed: true, ..Span::tail(Mark::Offset(offset), 1) };
-        let page = self.read(&Permit::node(Stream::clone(stream)), span).await?;
+        let page = self.subjects.cursors().read(&Permit::node(Stream::clone(stream)), span).await?;
         let Some(entry) = page.entries.first() else { return Ok(false) };
-        self.erase(stream, vec![entry.position]).await?;
+        self.subjects.cursors().erase(stream, vec![entry.position]).await?;
         Ok(true)
     }
 
@@ -81,7 +87,7 @@ impl Session {
         patterns: &[String],
         end: i64,
     ) -> Result<BTreeMap<String, Found>, StreamError> {
-        let _one_of_few = self.0.searches.acquire().await;
+        let _one_of_few = self.subjects.0.searches.acquire().await;
         let mut all: BTreeMap<String, Found> = BTreeMap::new();
         let mut bytes = 0;
         let mut left = 0..end;
@@ -113,7 +119,7 @@ impl Session {
         pattern: &str,
     ) -> Result<Option<Vec<Entry>>, StreamError> {
         let span = Span { backwards: true, ..Span::tail(Mark::START, PAGE) }.within(left);
-        let page = self.search(stream, span, pattern).await?;
+        let page = self.subjects.cursors().search(stream, span, pattern).await?;
         *left = page.rest;
         Ok(Some(page.entries).filter(|entries| !entries.is_empty()))
     }

@@ -2,7 +2,6 @@
 //! exchange `amq.nats`, and need the rights that those do.
 //! Invariant: nothing is sent to a subject in a client's name unless the client may publish there.
 use std::borrow::Cow;
-use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,7 +23,6 @@ use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Wr
 use crate::base::message::Content;
 use crate::cursors::{self, PublishOptions, Stream};
 use crate::peer::subjects::{Interest, Role};
-use crate::queues::Queues;
 
 /// The memory of a node's subscriptions and of a session's, and what one counts for each word besides its texts.
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
@@ -39,7 +37,7 @@ const REQUESTER: &str = "Nats-Request-Info";
 
 /// A client in its virtual host.
 pub struct Session {
-    subjects: Subjects,
+    pub(super) subjects: Subjects,
     pub caller: Arc<Caller>,
     pub vhost: String,
     id: u64,
@@ -92,14 +90,6 @@ pub struct Published {
     pub copies: Option<BoxFuture<'static, ()>>,
 }
 
-impl Deref for Session {
-    type Target = Subjects;
-
-    fn deref(&self) -> &Subjects {
-        &self.subjects
-    }
-}
-
 impl Guarded for Receivers<'_> {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         self.0.iter().filter_map(|queue| on_topic_of(queue, operation, image)).collect()
@@ -144,12 +134,12 @@ impl Subjects {
 
 impl Session {
     pub fn access(&self) -> &Access {
-        &self.0.access
+        &self.subjects.0.access
     }
 
     /// The node's own session in the same virtual host.
     pub(super) fn of_node(&self) -> Self {
-        self.session_of(Caller::owner(), &self.vhost)
+        self.subjects.session_of(Caller::owner(), &self.vhost)
     }
 
     fn check_publish(&self, subject: &str) -> Result<(), Refused> {
@@ -182,8 +172,8 @@ impl Session {
         let interest = Arc::new(Interest { vhost: self.vhost.clone(), subject: subject.to_owned(), role });
 
         let bytes = self.bytes.clone().try_acquire_many_owned(interest.bytes() as u32).map_err(|_| Refused::TooMany)?;
-        let id = self.new_id();
-        self.change(|state| {
+        let id = self.subjects.new_id();
+        self.subjects.change(|state| {
             if state.own_bytes + interest.bytes() > SUBSCRIPTIONS_BYTES_MAX {
                 return Err(Refused::TooMany);
             }
@@ -192,15 +182,15 @@ impl Session {
             state.table.add(&interest, Local { id, session: self.id, caller: self.caller.clone(), receiver });
             Ok(())
         })?;
-        self.metrics.traffic.subjects.subscriptions.inc();
+        self.subjects.metrics.traffic.subjects.subscriptions.inc();
         Ok(Subscription { subjects: self.subjects.clone(), interest, id, _of_session: bytes })
     }
 
     /// Whether a subscription matches the subject: one of another node, or one of this node that may read it.
     pub fn is_heard(&self, subject: &str) -> bool {
-        let may_read = |local: &Local| self.may_read(local, &self.vhost, subject);
+        let may_read = |local: &Local| self.subjects.may_read(local, &self.vhost, subject);
         let mut is_heard = false;
-        self.0.state.read().table.each(&self.vhost, subject, |audience| {
+        self.subjects.0.state.read().table.each(&self.vhost, subject, |audience| {
             let mut all = audience.groups.values().chain([&audience.subscribers]);
             is_heard |= all.any(|members| !members.nodes.is_empty() || members.locals.values().any(may_read));
         });
@@ -219,7 +209,7 @@ impl Session {
     /// subscription `through`. Returns whether anybody has got it.
     pub fn send(&self, inbox: &Inbox, message: Message<'_>, through: Option<u64>) -> bool {
         let way = through.map_or(Way::ToAll, Way::Through);
-        self.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).by_anybody
+        self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).by_anybody
     }
 
     /// Shows a request to the node also to its subject's subscribers, if the client may publish to them.
@@ -233,7 +223,7 @@ impl Session {
         if self.is_heard(request.subject) && subject::is_valid(request.subject) && is_allowed() {
             // Only the node answers.
             let message = Message { reply: "", headers: &[], ..request };
-            self.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Way::ToAll });
+            self.subjects.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Way::ToAll });
         }
     }
 
@@ -252,9 +242,9 @@ impl Session {
             self.access().authorize(&self.caller, Write, Receivers(&queues))?;
         }
 
-        self.metrics.traffic.subjects.published.inc();
+        self.subjects.metrics.traffic.subjects.published.inc();
         let way = if echoes { Way::ToAll } else { Way::Past(self.id) };
-        let mut heard = self.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
+        let mut heard = self.subjects.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
         heard.by_anybody |= stream.is_some() || !queues.is_empty();
         Ok(Published { heard, stream, copies: self.copy_to(queues, message) })
     }
@@ -272,10 +262,11 @@ impl Session {
     /// The stream that listens to the message's subject, and the other queues that its bindings lead to.
     fn receivers_of(&self, message: Message<'_>) -> (Option<Listening>, Vec<Arc<Queue>>) {
         let routed = Routed { keys: &[message.subject], headers: &Fields(message), waits: false };
-        let mut queues = Queues::route(self, &self.vhost, SUBJECTS_EXCHANGE, &routed).unwrap_or_default().queues;
+        let mut queues =
+            self.subjects.queues().route(&self.vhost, SUBJECTS_EXCHANGE, &routed).unwrap_or_default().queues;
 
         let listening = queues.iter().enumerate().find_map(|(place, queue)| {
-            let rules = self.image.borrow().subject_stream(queue)?.clone();
+            let rules = self.subjects.image.borrow().subject_stream(queue)?.clone();
             let listens = rules.subjects.iter().any(|pattern| subject::matches(pattern, message.subject));
             listens.then(|| (place, Listening { stream: Stream::of_queue(queue.clone()), rules }))
         });
@@ -303,12 +294,14 @@ impl Session {
             blind_keys: Vec::new(),
         };
 
-        let batch = content.to_batch(self.clock().wall_ms()).ok()?;
+        let batch = content.to_batch(self.subjects.clock().wall_ms()).ok()?;
         let copy = cursors::Message { batch, options: PublishOptions::default(), unconfirmed: true };
         Some(
-            join_all(queues.into_iter().map(|queue| self.publish_to(Permit::node(queue), copy.clone())))
-                .map(drop)
-                .boxed(),
+            join_all(
+                queues.into_iter().map(|queue| self.subjects.cursors().publish_to(Permit::node(queue), copy.clone())),
+            )
+            .map(drop)
+            .boxed(),
         )
     }
 }

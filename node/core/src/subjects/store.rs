@@ -106,10 +106,10 @@ impl Session {
     ) -> Outcome {
         let pattern = storing.of_subject.as_deref().unwrap_or(message.subject);
         for _ in 0..CHECKS_MAX {
-            let one_of_few = self.0.searches.acquire().await;
-            let checked = self.describe(&Permit::node(Stream::clone(stream))).await?.next;
+            let one_of_few = self.subjects.0.searches.acquire().await;
+            let checked = self.subjects.cursors().describe(&Permit::node(Stream::clone(stream))).await?.next;
             let span = Span { to: Mark::Offset(checked), backwards: true, ..Span::tail(Mark::START, 1) };
-            let found = self.search(&Permit::node(Stream::clone(stream)), span, pattern).await?;
+            let found = self.subjects.cursors().search(&Permit::node(Stream::clone(stream)), span, pattern).await?;
             drop(one_of_few);
             let next = found.entries.first().map_or(0, |last| last.position.offset + 1);
             if storing.last_of_subject != Some(next) {
@@ -139,7 +139,8 @@ impl Session {
         let block = without_requester(message.headers);
         let headers: Vec<_> = nats::fields(&block).map(|(name, value)| (name, Some(value))).collect();
         // A new leader cannot find a first copy that was replaced or pushed out meanwhile, and would store the resend.
-        let is_short = self.image.borrow().subject_stream(stream.queue()).is_some_and(|it| is_short(&it.keeping));
+        let is_short =
+            self.subjects.image.borrow().subject_stream(stream.queue()).is_some_and(|it| is_short(&it.keeping));
         let drawn = (id.is_none() && (is_short || condition != Condition::default())).then(rand::random::<[u8; 16]>);
         let once = id.or(drawn.as_ref().map(|drawn| &drawn[..])).map(|id| [id]);
 
@@ -151,7 +152,7 @@ impl Session {
             once: once.as_ref().map(|words| &words[..]),
         };
         let has_id = id.is_some();
-        let appended = self.append(stream, &entry)?.map(move |appended| match appended {
+        let appended = self.subjects.cursors().append(stream, &entry)?.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
             Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })

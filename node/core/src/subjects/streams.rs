@@ -52,7 +52,7 @@ impl Session {
         if self.find(name).is_none() {
             self.access().authorize(&self.caller, action, Resource::topic(&topic_name(&self.vhost, name)))?;
             // Another node may just have made it.
-            if !Box::pin(self.check_image()).await {
+            if !Box::pin(self.subjects.check_image()).await {
                 return Err(StreamError::Unavailable("this node reaches no controller".to_owned()).into());
             }
         }
@@ -61,8 +61,14 @@ impl Session {
 
     fn find(&self, name: &str) -> Option<Stream> {
         match self.vhost.as_str() {
-            DEFAULT_VHOST => self.stream(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
-            vhost => self.queue(vhost, name).map(Stream::of_queue),
+            DEFAULT_VHOST => self
+                .subjects
+                .queues()
+                .stream(name)
+                .ok()
+                .flatten()
+                .filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
+            vhost => self.subjects.queues().queue(vhost, name).map(Stream::of_queue),
         }
     }
 
@@ -81,7 +87,7 @@ impl Session {
     }
 
     pub fn listening(&self, stream: &Stream) -> Result<Listening, StreamFailure> {
-        let rules = self.image.borrow().subject_stream(stream.queue()).cloned();
+        let rules = self.subjects.image.borrow().subject_stream(stream.queue()).cloned();
         Ok(Listening {
             stream: stream.clone(),
             rules: rules.ok_or_else(|| StreamFailure::Foreign(stream.name().to_owned()))?,
@@ -90,7 +96,7 @@ impl Session {
 
     /// The streams that listen to subjects and that the caller may see, by name.
     pub fn all_listening(&self) -> Vec<(Permit<Describe, Stream>, Arc<SubjectStream>)> {
-        let image = self.image();
+        let image = self.subjects.image();
         let seen = image.subject_streams(&self.vhost).filter_map(|(queue, rules)| {
             Some((self.access().offer(&self.caller, Describe, Stream::of_queue(queue.clone()))?, rules.clone()))
         });
@@ -108,7 +114,7 @@ impl Session {
         let version = known.map_or(0, |known| known.rules.keeping.version) + 1;
         rules.keeping.version = version;
         if let Some(known) = known.filter(|known| rules.keeping.is_indexed && !known.rules.keeping.is_indexed)
-            && self.describe(&Permit::node(known.stream.clone())).await?.length > 0
+            && self.subjects.cursors().describe(&Permit::node(known.stream.clone())).await?.length > 0
         {
             let why = "only an empty stream can gain max_msgs_per_subject or allow_rollup_hdrs";
             return Err(StreamFailure::Invalid(why.to_owned()));
@@ -116,8 +122,13 @@ impl Session {
 
         let topic = known.map_or_else(random_topic_id, |known| known.stream.queue().topic);
         let put = PutStream { name: name.to_owned(), topic, stream: rules };
-        match self.change_topology(&self.caller, &self.vhost, TopologyChange::PutStream(Named(put.clone()))).await {
-            Err(TopologyFailure::Refused(_)) if self.image().overlapping(&self.vhost, &put).is_some() => {
+        match self
+            .subjects
+            .queues()
+            .change_topology(&self.caller, &self.vhost, TopologyChange::PutStream(Named(put.clone())))
+            .await
+        {
+            Err(TopologyFailure::Refused(_)) if self.subjects.image().overlapping(&self.vhost, &put).is_some() => {
                 return Err(StreamFailure::Overlap);
             }
             changed => changed?,
@@ -125,7 +136,7 @@ impl Session {
 
         let stream = Permit::node(self.find(name).ok_or(StreamFailure::Missing)?);
         for _ in 0..LOOKS_MAX {
-            if self.usage(&stream).await?.version >= version {
+            if self.subjects.cursors().usage(&stream).await?.version >= version {
                 return Ok(());
             }
             sleep(AGAIN).await;
@@ -136,7 +147,7 @@ impl Session {
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
     pub async fn delete_listening(&self, stream: &Permit<Delete, Stream>) -> Result<(), StreamFailure> {
         self.listening(stream)?;
-        Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
+        Ok(self.subjects.queues().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }
 

@@ -30,7 +30,7 @@ struct Creation {
 pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8]) -> Result<Value> {
     let Creation { config, action } = json::parse(request)?;
     let config = config.complete(named.first().copied())?;
-    let cursor = client.cursor_for(Read, stream, &config.name).await?;
+    let cursor = client.session.cursor_for(Read, stream, &config.name).await?;
     if named.len() > 1 && named[1..].join(".") != config.filter_subject {
         return Err(Failure::new(
             400,
@@ -39,23 +39,23 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         ));
     }
     if !config.push.deliver_subject.is_empty() {
-        client.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
+        client.session.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
             Refused::Forbidden(forbidden) => forbidden.into(),
             refused => Failure::new(400, 10112, format!("invalid push consumer deliver subject: {refused}")),
         })?;
     }
 
-    let of_stream = client.listening(&cursor.stream).map(|it| Stream::of(&it.rules).config).unwrap_or_default();
+    let of_stream = client.session.listening(&cursor.stream).map(|it| Stream::of(&it.rules).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
-    let seen = client.access().authorize(&client.caller, Describe, NamedCursor::clone(&cursor))?;
-    let view = match client.describe_cursor(&seen).await {
+    let seen = client.session.access().authorize(&client.session.caller, Describe, NamedCursor::clone(&cursor))?;
+    let view = match client.cursors().describe_cursor(&seen).await {
         Err(StreamError::Refused(Refusal::NoCursor)) if action == "update" => {
             return Err(Failure::new(400, 10149, "consumer does not exist"));
         }
         Err(StreamError::Refused(Refusal::NoCursor)) => {
             match open(client, &cursor, &config, &of_stream).await {
                 // Workers that start side by side all create their consumer.
-                Ok(()) | Err(Failure { err_code: 10013, .. }) => client.describe_cursor(&seen).await?,
+                Ok(()) | Err(Failure { err_code: 10013, .. }) => client.cursors().describe_cursor(&seen).await?,
                 Err(failure) => return Err(failure),
             }
         }
@@ -72,11 +72,11 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     config.check_update(&known.config)?;
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let rules = rules(client, &cursor, &Consumer { config, ..known }, view.rules)?;
-    client.replace_rules(&cursor, view.born, rules).await?;
+    client.cursors().replace_rules(&cursor, view.born, rules).await?;
     if let Some(offset) = again {
-        client.seek_cursor(&cursor, Start::Offset(offset)).await?;
+        client.cursors().seek_cursor(&cursor, Start::Offset(offset)).await?;
     }
-    describe(client, &cursor, &client.describe_cursor(&seen).await?)
+    describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
 }
 
 /// Where a new filter begins, since the leader has sifted ahead by the old one. Order and redrive leave unread messages
@@ -97,7 +97,8 @@ async fn check_among_others(
     if !is_work_queue && stream.max_consumers <= 0 {
         return Ok(());
     }
-    let mut others = client.cursors_of(&client.stream_for(Describe, cursor.stream.name()).await?).await?;
+    let mut others =
+        client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
     others.retain(|other| other.name != cursor.name && other.rules.leases.is_some());
 
     let own = config.filter();
@@ -137,8 +138,8 @@ fn rules(client: &Client, cursor: &NamedCursor, consumer: &Consumer, before: Rul
     if changes.is_empty() {
         return Ok(rules);
     }
-    let permit = client.access().authorize(&client.caller, AlterConfigs, cursor.clone())?;
-    Ok(client.with_changes(&client.caller, &permit, rules, &changes)?)
+    let permit = client.session.access().authorize(&client.session.caller, AlterConfigs, cursor.clone())?;
+    Ok(client.cursors().with_changes(&client.session.caller, &permit, rules, &changes)?)
 }
 
 async fn open(
@@ -147,23 +148,26 @@ async fn open(
     config: &Config,
     stream: &stream::Config,
 ) -> Result<()> {
-    let consumer = Consumer { config: config.clone(), created_ms: client.clock().wall_ms(), digest: 0 };
+    let consumer = Consumer { config: config.clone(), created_ms: client.shared.clock().wall_ms(), digest: 0 };
     let rules = rules(client, cursor, &consumer, Rules::default())?;
     let offsets = first_offsets(client, cursor, config, stream).await?;
     let from = Start::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
     if between.is_empty() {
-        return Ok(client.open_with(cursor, from, rules).await?);
+        return Ok(client.cursors().open_with(cursor, from, rules).await?);
     }
 
     // Nobody may take from the cursor until it has passed over the older messages of each subject.
     let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), ..Leases::default() }));
-    client.open_with(cursor, from, Rules { leases, ..Rules::default() }).await?;
-    client.skip(cursor, &between).await?;
-    let born =
-        client.describe_cursor(&client.cursor_for(Describe, cursor.stream.name(), &cursor.name).await?).await?.born;
-    Ok(client.replace_rules(cursor, born, rules).await?)
+    client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }).await?;
+    client.cursors().skip(cursor, &between).await?;
+    let born = client
+        .cursors()
+        .describe_cursor(&client.session.cursor_for(Describe, cursor.stream.name(), &cursor.name).await?)
+        .await?
+        .born;
+    Ok(client.cursors().replace_rules(cursor, born, rules).await?)
 }
 
 /// The ascending offsets with which the consumer begins; it gets everything from the last of them on.
@@ -173,9 +177,9 @@ async fn first_offsets(
     config: &Config,
     of_stream: &stream::Config,
 ) -> Result<Vec<i64>> {
-    let stream = client.stream_for(Read, cursor.stream.name()).await?;
+    let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
     let offset_of = async |mark| {
-        Result::Ok(client.read(&stream, Span { confirmed: true, ..Span::tail(mark, 0) }).await?.rest.start)
+        Result::Ok(client.cursors().read(&stream, Span { confirmed: true, ..Span::tail(mark, 0) }).await?.rest.start)
     };
     let mut patterns = config.filter();
     if patterns.is_empty() {
@@ -192,7 +196,7 @@ async fn first_offsets(
         Deliver::ByStartTime => vec![offset_of(Mark::TimeMs(json::time_ms(&start.opt_start_time)?)).await?],
         Deliver::LastPerSubject if !is_one_subject => {
             let end = offset_of(Mark::END).await?;
-            let found = client.subjects_in(&stream, &patterns, end).await?;
+            let found = client.session.subjects_in(&stream, &patterns, end).await?;
             let mut offsets: Vec<i64> = found.into_values().map(|found| found.last).chain([end]).collect();
             offsets.sort_unstable();
             offsets
@@ -203,6 +207,7 @@ async fn first_offsets(
             for pattern in &patterns {
                 let newest = Span { backwards: true, ..Span::tail(Mark::START, 1) }.within(&(last.unwrap_or(0)..end));
                 last = client
+                    .cursors()
                     .search(&stream, newest, pattern)
                     .await?
                     .entries
@@ -216,8 +221,8 @@ async fn first_offsets(
 }
 
 pub async fn info(client: &Client, stream: &str, name: &str) -> Result<Value> {
-    let cursor = client.cursor_for(Describe, stream, name).await?;
-    describe(client, &cursor, &client.describe_cursor(&cursor).await?)
+    let cursor = client.session.cursor_for(Describe, stream, name).await?;
+    describe(client, &cursor, &client.cursors().describe_cursor(&cursor).await?)
 }
 
 fn describe(client: &Client, cursor: &NamedCursor, view: &CursorView) -> Result<Value> {
@@ -230,13 +235,13 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &CursorView) -> Result<
         "ack_floor": place(if has_acks { view.leases.floor } else { view.leases.delivered }),
         "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },
         "num_redelivered": view.leases.redelivered, "num_pending": view.unread,
-        "num_waiting": if config.push.deliver_subject.is_empty() { client.waiting_for(cursor) } else { 0 },
+        "num_waiting": if config.push.deliver_subject.is_empty() { client.cursors().waiting_for(cursor) } else { 0 },
     });
 
     if view.leases.active_ms.is_some() {
         answer["delivered"]["last_active"] = json::time(view.leases.active_ms).into();
     }
-    if !config.push.deliver_subject.is_empty() && client.is_heard(&config.push.deliver_subject) {
+    if !config.push.deliver_subject.is_empty() && client.session.is_heard(&config.push.deliver_subject) {
         answer["push_bound"] = true.into();
     }
     if let Some(cluster) = cluster_of(client, &cursor.stream) {
@@ -246,21 +251,23 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &CursorView) -> Result<
 }
 
 pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> {
-    let cursor = client.cursor_for(Delete, stream, name).await?;
-    let consumer = Consumer::of(&client.describe_cursor(&client.cursor_for(Describe, stream, name).await?).await?)?;
+    let cursor = client.session.cursor_for(Delete, stream, name).await?;
+    let consumer = Consumer::of(
+        &client.cursors().describe_cursor(&client.session.cursor_for(Describe, stream, name).await?).await?,
+    )?;
     if !consumer.config.durable_name.is_empty() {
         client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
     }
-    client.close(&cursor).await?;
+    client.cursors().close(&cursor).await?;
     Ok(json!({"success": true}))
 }
 
 /// The consumers that the client may see.
 async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, CursorView)>> {
-    let stream = client.stream_for(Describe, stream).await?;
-    let named = client.cursors_of(&stream).await?.into_iter().map(|view| (stream.cursor(&view.name), view));
+    let stream = client.session.stream_for(Describe, stream).await?;
+    let named = client.cursors().cursors_of(&stream).await?.into_iter().map(|view| (stream.cursor(&view.name), view));
     let is_shown = |(cursor, view): &(NamedCursor, CursorView)| {
-        Consumer::of(view).is_ok() && client.access().may(&client.caller, Operation::Describe, cursor)
+        Consumer::of(view).is_ok() && client.session.access().may(&client.session.caller, Operation::Describe, cursor)
     };
     Ok(named.filter(is_shown).collect())
 }

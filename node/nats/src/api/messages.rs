@@ -58,11 +58,11 @@ impl Request {
 
 async fn find(client: &Client, stream: &Permit<Read, cursors::Stream>, request: &Request) -> Result<Entry> {
     let (span, pattern) = request.span()?;
-    client.search(stream, span, pattern).await?.entries.into_iter().next().ok_or_else(Failure::no_message)
+    client.cursors().search(stream, span, pattern).await?.entries.into_iter().next().ok_or_else(Failure::no_message)
 }
 
 pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
-    let stream = client.stream_for(Read, name).await?;
+    let stream = client.session.stream_for(Read, name).await?;
     let entry = find(client, &stream, &json::parse(request)?).await?;
 
     let time = json::time(Some(entry.record.timestamp_ms));
@@ -80,7 +80,7 @@ pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
 pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &Inbox) {
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
-        let stream = client.stream_for(Read, name).await?;
+        let stream = client.session.stream_for(Read, name).await?;
         let mut request: Request = json::parse(request)?;
         request.last_by_subj += last;
         find(client, &stream, &request).await
@@ -114,19 +114,19 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &Inbox)
 }
 
 pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
-    let stream = client.stream_for(Delete, name).await?;
+    let stream = client.session.stream_for(Delete, name).await?;
     if config_unless_sealed(client, &stream)?.deny_delete {
         return Err(Failure::new(500, 10057, "message delete not permitted"));
     }
     let offset = json::parse::<Request>(request)?.offset().ok_or_else(|| Failure::bad_request("bad request"))?;
-    match client.delete_message(&stream, offset).await? {
+    match client.session.delete_message(&stream, offset).await? {
         true => Ok(json!({"success": true})),
         false => Err(Failure::new(500, 10057, "no message found")),
     }
 }
 
 pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
-    let stream = client.stream_for(Delete, name).await?;
+    let stream = client.session.stream_for(Delete, name).await?;
     if config_unless_sealed(client, &stream)?.deny_purge {
         return Err(Failure::new(500, 10110, "stream purge not permitted"));
     }
@@ -141,10 +141,10 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
         keep: request.keep,
         pattern: Some(request.filter).filter(|it| !it.is_empty()),
     };
-    Ok(json!({"success": true, "purged": client.purge(&stream, purge).await?}))
+    Ok(json!({"success": true, "purged": client.session.purge(&stream, purge).await?}))
 }
 
 fn config_unless_sealed(client: &Client, stream: &cursors::Stream) -> Result<Config> {
-    let config = Stream::of(&client.listening(stream)?.rules).config;
+    let config = Stream::of(&client.session.listening(stream)?.rules).config;
     if config.sealed { Err(Unmet::Sealed.into()) } else { Ok(config) }
 }

@@ -34,22 +34,24 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
     if config.sealed {
         return Err(Failure::stream_config("stream configuration for create can not be sealed"));
     }
-    let new = Stream { config, created_ms: Some(client.clock().wall_ms()) };
+    let new = Stream { config, created_ms: Some(client.shared.clock().wall_ms()) };
 
     // Programs create their streams at each start, often side by side.
-    let made = match client.stream_for(Describe, name).await {
-        Err(StreamFailure::Missing) => client.put_stream(name, None, new.rules()?).await.map(|()| true),
+    let made = match client.session.stream_for(Describe, name).await {
+        Err(StreamFailure::Missing) => client.session.put_stream(name, None, new.rules()?).await.map(|()| true),
         found => found.map(|_| false),
     };
-    let stream = match (client.stream_for(Describe, name).await, &made) {
+    let stream = match (client.session.stream_for(Describe, name).await, &made) {
         (Ok(stream), _) => stream,
         // A topic of several partitions is no stream, and keeps its name all the same.
-        (Err(StreamFailure::Missing), Err(_)) if client.image().would_take_topic(&client.vhost, name) => {
+        (Err(StreamFailure::Missing), Err(_))
+            if client.shared.image().would_take_topic(&client.session.vhost, name) =>
+        {
             return Err(StreamFailure::Foreign(name.to_owned()).into());
         }
         (Err(failure), _) => return Err(made.err().unwrap_or(failure).into()),
     };
-    if Stream::of(&client.listening(&stream)?.rules).config != new.config {
+    if Stream::of(&client.session.listening(&stream)?.rules).config != new.config {
         return Err(Failure::new(400, 10058, "stream name already in use with a different configuration"));
     }
 
@@ -62,35 +64,36 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
 
 pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
     let config = Config::read(name, request)?;
-    let stream = client.stream_for(Describe, name).await?;
-    let listening = client.listening(&stream)?;
+    let stream = client.session.stream_for(Describe, name).await?;
+    let listening = client.session.listening(&stream)?;
     let known = Stream::of(&listening.rules);
     // A restore may have lifted the limit of age.
     if config != known.config || known.rules()?.keeping.age_ms != listening.rules.keeping.age_ms {
-        client.access().authorize(&client.caller, AlterConfigs, &listening.stream)?;
+        client.session.access().authorize(&client.session.caller, AlterConfigs, &listening.stream)?;
         config.check_update(&known.config)?;
-        client.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
+        client.session.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
         client.audit(format_args!("update of stream {name}"));
     }
     describe(client, &stream).await
 }
 
 pub async fn delete(client: &Client, name: &str) -> Result<Value> {
-    let stream = client.stream_for(Delete, name).await?;
+    let stream = client.session.stream_for(Delete, name).await?;
     client.audit(format_args!("deletion of stream {name}"));
-    client.delete_listening(&stream).await?;
+    client.session.delete_listening(&stream).await?;
     Ok(json!({"success": true}))
 }
 
 pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
     let InfoRequest { subjects_filter, offset } = json::parse(request)?;
-    let mut answer = describe(client, &client.stream_for(Describe, name).await?).await?;
+    let mut answer = describe(client, &client.session.stream_for(Describe, name).await?).await?;
     if subjects_filter.is_empty() {
         return Ok(answer);
     }
 
     let end = answer["state"]["last_seq"].as_i64().unwrap_or(0);
-    let all = client.subjects_in(&client.stream_for(Read, name).await?, &[subjects_filter], end).await?;
+    let all =
+        client.session.subjects_in(&client.session.stream_for(Read, name).await?, &[subjects_filter], end).await?;
     for (field, number) in [("total", all.len()), ("offset", offset), ("limit", SUBJECTS_MAX)] {
         answer[field] = number.into();
     }
@@ -103,8 +106,9 @@ pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> 
 }
 
 async fn describe(client: &Client, stream: &Permit<Describe, cursors::Stream>) -> Result<Value> {
-    let known = client.listening(stream).map_or_else(|_| Stream::foreign(stream.name()), |it| Stream::of(&it.rules));
-    let usage = client.usage(stream).await?;
+    let known =
+        client.session.listening(stream).map_or_else(|_| Stream::foreign(stream.name()), |it| Stream::of(&it.rules));
+    let usage = client.cursors().usage(stream).await?;
     let view = usage.view;
 
     let mut state = json!({
@@ -131,9 +135,10 @@ async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, curs
     let is_asked = |rules: &Arc<SubjectStream>| {
         listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
     };
-    let find = || client.all_listening().into_iter().filter(|(_, rules)| is_asked(rules)).map(|(stream, _)| stream);
+    let find =
+        || client.session.all_listening().into_iter().filter(|(_, rules)| is_asked(rules)).map(|(stream, _)| stream);
     if !listing.subject.is_empty() && find().next().is_none() {
-        client.check_image().await;
+        client.shared.check_image().await;
     }
     find().collect()
 }
@@ -160,10 +165,10 @@ pub async fn list(client: &Client, request: &[u8]) -> Result<Value> {
 
 /// Clients ask this before each new bucket, so the sums cover only the first page of streams.
 pub async fn account(client: &Client) -> Result<Value> {
-    let streams = client.all_listening();
+    let streams = client.session.all_listening();
     let count = streams.len();
     let asked = streams.into_iter().take(DESCRIPTIONS_MAX).map(|(stream, _)| stream);
-    let usages = stream::iter(asked).map(|stream| async move { client.usage(&stream).await.ok() });
+    let usages = stream::iter(asked).map(|stream| async move { client.cursors().usage(&stream).await.ok() });
     let usages: Vec<_> = usages.buffer_unordered(AT_ONCE).collect().await;
 
     let limits = [

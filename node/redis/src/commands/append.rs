@@ -127,13 +127,13 @@ impl<'a> Add<'a> {
         client: &'c Client,
         stream: &Permit<Write, Stream>,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
-        let trim = match self.trimming.trim(client.block_entries()) {
+        let trim = match self.trimming.trim(client.shared.block_entries()) {
             Some(_) if !stream.queue().is_own_stream() => return Err(Failure::err(Refusal::NotOwnTopic)),
             Some(trim) => Some((client.also(Delete, stream)?, trim)),
             None => None,
         };
 
-        let image = client.image();
+        let image = client.shared.image();
         let value_field = image.topic_by_id(stream.queue().topic).and_then(|topic| topic.configs.get(REDIS_VALUE));
         let parts = to_parts(self.fields, value_field.map_or("", String::as_str));
         let entry = NewEntry {
@@ -195,7 +195,7 @@ pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     words.end()?;
     trimming.check()?;
 
-    let trim = trimming.trim(client.block_entries()).ok_or_else(Failure::syntax)?;
+    let trim = trimming.trim(client.shared.block_entries()).ok_or_else(Failure::syntax)?;
     Ok(client.cursors().trim(&client.stream(Delete, key)?, trim).await?.into())
 }
 

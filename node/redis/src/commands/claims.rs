@@ -32,7 +32,7 @@ pub async fn pending(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     words.end()?;
 
     let row = |one: Pending| {
-        let idle_ms = (client.clock().wall_ms() - one.delivered_ms).max(0);
+        let idle_ms = (client.shared.clock().wall_ms() - one.delivered_ms).max(0);
         vec![id_reply(one.position.id), one.consumer.into(), idle_ms.into(), one.deliveries.into()]
     };
     let mut room = GATHERED_BYTES_MAX;

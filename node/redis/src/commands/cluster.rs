@@ -15,9 +15,9 @@ struct Shard {
 }
 
 fn all(client: &Client) -> Vec<Shard> {
-    let image = client.image();
-    let living = image.nodes.keys().copied().filter(|node| client.is_presumed_alive(*node));
-    let address = |node| Some((node, client.rooms.cluster.node_address(node, ListenerKind::Redis, client.via)?));
+    let image = client.shared.image();
+    let living = image.nodes.keys().copied().filter(|node| client.shared.is_presumed_alive(*node));
+    let address = |node| Some((node, client.shared.rooms.cluster.node_address(node, ListenerKind::Redis, client.via)?));
     let nodes: Vec<_> = living.filter_map(address).collect();
 
     let count = nodes.len();
@@ -59,7 +59,7 @@ pub fn shards(client: &Client) -> Reply {
 
 pub fn nodes(client: &Client) -> Reply {
     let line = |Shard { node, host, port, slots: [first, last] }| {
-        let flags = if node == client.node_id() { "myself,master" } else { "master" };
+        let flags = if node == client.shared.node_id() { "myself,master" } else { "master" };
         format!("{} {host}:{port}@0 {flags} - 0 0 {} connected {first}-{last}\n", name(node), node.0)
     };
     Reply::Text(all(client).into_iter().map(line).collect())
@@ -67,7 +67,7 @@ pub fn nodes(client: &Client) -> Reply {
 
 pub fn info(client: &Client) -> Reply {
     let size = all(client).len();
-    let state = if client.rooms.cluster.readiness().ready { "ok" } else { "fail" };
+    let state = if client.shared.rooms.cluster.readiness().ready { "ok" } else { "fail" };
     let slots = format!("cluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n");
     Reply::Text(format!("cluster_state:{state}\r\n{slots}cluster_known_nodes:{size}\r\ncluster_size:{size}\r\n"))
 }

@@ -36,7 +36,7 @@ pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let view = client.cursors().describe(&stream).await?;
     let first = outermost(client, &readable, false).await?;
     // The blocks that a trim with `~` takes stand in for the nodes of Redis' tree.
-    let blocks = view.length.div_ceil(client.block_entries());
+    let blocks = view.length.div_ceil(client.shared.block_entries());
     let mut fields = vec![
         ("length", view.length.into()),
         ("radix-tree-keys", blocks.into()),
@@ -87,7 +87,7 @@ pub async fn groups(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
 pub async fn consumers(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let all = client.cursors().consumers_of(&client.group(Describe, words.name()?, words.name()?)?).await?;
-    let now_ms = client.clock().wall_ms();
+    let now_ms = client.shared.clock().wall_ms();
     let since = |time_ms: i64| (now_ms - time_ms).max(0);
     Ok(Reply::array(all.into_iter().map(|consumer| {
         Reply::Map(vec![

@@ -68,7 +68,7 @@ pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 pub fn may_flush(client: &Client, mut words: Words<'_>) -> Result<()> {
     let _the_same_here = words.has("SYNC") || words.has("ASYNC");
     words.end()?;
-    match client.config.may_flush {
+    match client.shared.config.may_flush {
         true => Ok(()),
         false => {
             Err(Failure::err("flushing is turned off: DEL the keys, or set redis.flush = true on a node for tests"))

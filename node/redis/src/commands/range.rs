@@ -33,9 +33,9 @@ pub fn too_large() -> Failure {
 
 /// Such a log has gaps, so the length of a range is not known ahead.
 fn is_compacted(client: &Client, stream: &Stream) -> bool {
-    let image = client.image();
+    let image = client.shared.image();
     let topic = image.topic_by_id(stream.queue().topic).filter(|_| stream.queue().is_partition());
-    topic.is_some_and(|topic| image.compaction(topic, Some(client.node_id())).is_some())
+    topic.is_some_and(|topic| image.compaction(topic, Some(client.shared.node_id())).is_some())
 }
 
 pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Result<Reply> {

@@ -144,7 +144,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
 
         reader.is_first = false;
         client.output.release();
-        blocked.get_or_insert_with(|| client.stats.block());
+        blocked.get_or_insert_with(|| client.shared.stats.block());
         tokio::select! {
             biased;
             _ = client.has_left.wait() => return Err(Failure::End(End::Closed)),
@@ -155,7 +155,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
             _ = waits.next() => {}
         }
         drop(waits);
-        client.running.ended(&keys).await;
+        client.shared.running.ended(&keys).await;
     }
 }
 
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
 
     /// A take from a stream without a majority would outlast the BLOCK.
     fn is_down(self, stream: &Stream) -> bool {
-        self.is_first && self.until.is_some() && self.client.is_majority_down(stream.group())
+        self.is_first && self.until.is_some() && self.client.shared.is_majority_down(stream.group())
     }
 
     /// What the first keys have, in their order. Once a reply is large enough, further keys wait for the next command.
@@ -332,7 +332,7 @@ impl<'a> Reader<'a> {
 
 /// Ends when the key names something.
 async fn created(client: &Client, key: &str) {
-    let mut images = client.image_watch();
+    let mut images = client.shared.image_watch();
     while matches!(client.queues().stream(key), Ok(None)) && images.changed().await.is_ok() {}
 }
 

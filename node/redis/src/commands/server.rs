@@ -26,8 +26,8 @@ pub fn info(client: &Client, words: Words<'_>) -> Reply {
 }
 
 fn sections(client: &Client) -> Vec<(&'static str, Vec<String>)> {
-    let Counts { commands, errors } = client.stats.counts.lock().clone();
-    let connected = client.metrics().connections.get_or_create(&LISTENER).get();
+    let Counts { commands, errors } = client.shared.stats.counts.lock().clone();
+    let connected = client.shared.metrics().connections.get_or_create(&LISTENER).get();
     let server = vec![
         format!("redis_version:{REDIS_VERSION}"),
         format!("flotilla_version:{}", env!("CARGO_PKG_VERSION")),
@@ -42,7 +42,10 @@ fn sections(client: &Client) -> Vec<(&'static str, Vec<String>)> {
         ("Server", server),
         (
             "Clients",
-            vec![format!("connected_clients:{connected}"), format!("blocked_clients:{}", client.stats.blocked())],
+            vec![
+                format!("connected_clients:{connected}"),
+                format!("blocked_clients:{}", client.shared.stats.blocked()),
+            ],
         ),
         ("Persistence", vec!["loading:0".to_owned()]),
         ("Stats", stats),
@@ -69,7 +72,7 @@ pub fn config_get(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
     while !words.is_empty() {
         if glob(words.name()?)?.is_match(BLOCK_ENTRIES) {
-            return Ok(Reply::Map(vec![(BLOCK_ENTRIES, client.block_entries().to_string().into())]));
+            return Ok(Reply::Map(vec![(BLOCK_ENTRIES, client.shared.block_entries().to_string().into())]));
         }
     }
     Ok(Reply::Map(Vec::new()))
@@ -83,14 +86,14 @@ pub fn config_set(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
     match words.count()? {
         0 => return Err(Failure::err(format!("{BLOCK_ENTRIES} must be 1 or more"))),
-        entries => client.block_entries.store(entries as u64, Ordering::Relaxed),
+        entries => client.shared.block_entries.store(entries as u64, Ordering::Relaxed),
     }
-    client.audit(format_args!("CONFIG SET {BLOCK_ENTRIES} {}", client.block_entries()));
+    client.audit(format_args!("CONFIG SET {BLOCK_ENTRIES} {}", client.shared.block_entries()));
     Ok(Reply::OK)
 }
 
 pub fn reset_stats(client: &Client) -> Result<Reply> {
     client.access().authorize(&client.caller(), AlterConfigs, Resource::CLUSTER)?;
-    *client.stats.counts.lock() = Counts::default();
+    *client.shared.stats.counts.lock() = Counts::default();
     Ok(Reply::OK)
 }

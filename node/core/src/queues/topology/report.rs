@@ -242,7 +242,7 @@ impl Queues {
 
     /// All queues, by name.
     pub async fn queue_reports(&self) -> Vec<QueueReport> {
-        let all_stats = self.all_queue_stats().await;
+        let all_stats = self.cursors().all_queue_stats().await;
         let image = self.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let row = |queue: &Arc<Queue>| {
@@ -268,7 +268,7 @@ impl Queues {
     /// One queue.
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
         let (stats, history_bytes, hot_key) =
-            tokio::join!(self.queue_stats(queue), self.history_bytes(queue), self.hot_key(queue));
+            tokio::join!(self.cursors().queue_stats(queue), self.history_bytes(queue), self.cursors().hot_key(queue));
         QueueReport { history_bytes: history_bytes.ok(), hot_key, ..self.queue_row(queue, self.rules(queue), stats) }
     }
 
