@@ -113,15 +113,18 @@ fn bytes_of(hex: &str) -> impl Iterator<Item = u8> {
 }
 
 /// Calls `pin(golden, name, value)` for at least one value of each enum variant. A missing variant does not compile.
+/// A renamed type or variant keeps its label in the files by `Name as Label`.
 macro_rules! variants {
-    ($golden:expr, $type:ident { $($variant:ident: $($value:expr),+;)+ }) => {
+    ($golden:expr, $type:ident $(as $type_label:ident)? { $($variant:ident $(as $label:ident)?: $($value:expr),+;)+ }) => {
         let name = |value: &$type| match value {
             $($type::$variant { .. } => stringify!($variant),)+
         };
+        let type_label = [$(stringify!($type_label),)? stringify!($type)][0];
         $(for (place, value) in [$($value),+].into_iter().enumerate() {
             assert_eq!(name(&value), stringify!($variant));
             let number = if place == 0 { String::new() } else { format!(" {}", place + 1) };
-            pin($golden, &format!("{}::{}{number}", stringify!($type), stringify!($variant)), &value);
+            let label = [$(stringify!($label),)? stringify!($variant)][0];
+            pin($golden, &format!("{type_label}::{label}{number}"), &value);
         })+
     };
 }

@@ -21,7 +21,7 @@ pub use answers::{Answer, Joined, Share};
 pub use bounds::Bounds;
 pub use classic::{Classic, Member, Phase, Protocol, Who};
 pub use consumer::{Beat, Beaten, Consumer, ConsumerMember, Subscription};
-pub use growth::Refusal;
+pub use growth::GrowthRefusal;
 pub use join::Join;
 pub use migration::{ClassicSide, Embedded, Migration};
 pub use offsets::{Commit, Offset, Retention};

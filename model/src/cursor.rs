@@ -34,5 +34,5 @@ pub enum CursorRefusal {
     #[error("no cursor of this number is open")]
     NoCursor,
     #[error(transparent)]
-    Refused(#[from] ackset::Refusal),
+    Refused(#[from] ackset::AckSetRefusal),
 }

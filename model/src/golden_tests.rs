@@ -93,7 +93,13 @@ fn entries() {
         let with_ids = pin_payload(golden, "Append with ids", &with_ids);
         assert_eq!(with_ids.appended(&with_ids.header().unwrap()).unwrap().metas, metas);
         let of_key = Some(KeyEnd { next: 300, checked: 301 });
-        let all = Condition { key: Some(1 << 127 | 2), replaces: Replaces::Key, next: Some(5), once: Some(7), of_key };
+        let all = Condition {
+            key: Some(1 << 127 | 2),
+            replaces: Replaces::Key,
+            expected_offset: Some(5),
+            expected_last_message_id: Some(7),
+            of_key,
+        };
         let ids = [Condition::default(), all, Condition { replaces: Replaces::All, ..all }].map(WantedId::NextIf);
         let metas = Vec::from_iter((0..).zip(ids).map(|(ordinal, id)| MessageMeta { ordinal, id: Some(id), ..meta() }));
         let with_conditions = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 3], &metas);

@@ -24,7 +24,7 @@ pub enum Reply {
     Dead(DeadReason),
     Relocated(bool),
     Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
-    Stream(Vec<Result<stream::Reply, stream::Refusal>>),
+    Stream(Vec<Result<stream::Reply, stream::StreamRefusal>>),
 }
 
 impl From<partition::Reply> for Reply {

@@ -32,7 +32,7 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::Producers;
 use crate::record::BATCH_HEADER_BYTES;
-use crate::stream::{self, Stream};
+use crate::stream::{self, StreamState};
 use crate::{check, limits};
 
 /// The replicated machine of one topic partition.
@@ -45,7 +45,7 @@ pub struct PartitionMachine {
     producers: Producers,
     moved: MovedTable,
     cursors: Cursors,
-    stream: Stream,
+    stream: StreamState,
 }
 
 /// The body of an entry of commands, which the host decodes.

@@ -40,7 +40,7 @@ pub struct ProducerBatch {
 
 /// How a batch relates to its producer's earlier batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceCheck {
     /// The batch continues the producer's sequence.
     New,
     /// The batch is a retry of a remembered one.
@@ -63,27 +63,27 @@ fn follows(last: i32, first: i32) -> bool {
 }
 
 impl Producer {
-    fn judge(&self, facts: &BatchFacts) -> Result<Verdict, AppendError> {
+    fn judge(&self, facts: &BatchFacts) -> Result<SequenceCheck, AppendError> {
         if facts.producer_epoch < self.epoch {
             return Err(AppendError::InvalidProducerEpoch { epoch: facts.producer_epoch, current: self.epoch });
         }
         let first = facts.base_sequence;
         if facts.producer_epoch > self.epoch {
             return if first == 0 {
-                Ok(Verdict::New)
+                Ok(SequenceCheck::New)
             } else {
                 Err(AppendError::OutOfOrderSequence { first, last: -1 })
             };
         }
         let range = (first, facts.last_sequence());
         if let Some(same) = self.batches.iter().find(|b| (b.first_sequence, b.last_sequence) == range) {
-            return Ok(Verdict::Duplicate { base_offset: same.base_offset });
+            return Ok(SequenceCheck::Duplicate { base_offset: same.base_offset });
         }
         match self.batches.last() {
             Some(last) if !follows(last.last_sequence, first) => {
                 Err(AppendError::OutOfOrderSequence { first, last: last.last_sequence })
             }
-            _ => Ok(Verdict::New),
+            _ => Ok(SequenceCheck::New),
         }
     }
 
@@ -117,14 +117,14 @@ impl Producer {
 impl Producers {
     /// Judges a batch of an idempotent producer. An unknown producer may begin with any sequence, because its history
     /// may have expired (KIP-360).
-    pub fn judge(&self, facts: &BatchFacts) -> Result<Verdict, AppendError> {
+    pub fn judge(&self, facts: &BatchFacts) -> Result<SequenceCheck, AppendError> {
         if facts.producer_epoch < 0 || facts.base_sequence < 0 {
             return Err(AppendError::InvalidRecord);
         }
-        self.by_id.get(&facts.producer_id).map_or(Ok(Verdict::New), |producer| producer.judge(facts))
+        self.by_id.get(&facts.producer_id).map_or(Ok(SequenceCheck::New), |producer| producer.judge(facts))
     }
 
-    /// Remembers a live batch that was judged [`Verdict::New`].
+    /// Remembers a live batch that was judged [`SequenceCheck::New`].
     pub fn record(&mut self, facts: &BatchFacts, base_offset: i64, leader_ts: i64) {
         let producer = self.by_id.entry(facts.producer_id).or_insert_with(|| Producer {
             id: facts.producer_id,
@@ -202,9 +202,9 @@ mod tests {
         BatchFacts { producer_id: id, producer_epoch: epoch, base_sequence: first, ..sample_facts(count, 0) }
     }
 
-    fn append(producers: &mut Producers, facts: BatchFacts, offset: i64) -> Result<Verdict, AppendError> {
+    fn append(producers: &mut Producers, facts: BatchFacts, offset: i64) -> Result<SequenceCheck, AppendError> {
         let verdict = producers.judge(&facts)?;
-        if verdict == Verdict::New {
+        if verdict == SequenceCheck::New {
             producers.record(&facts, offset, offset);
         }
         Ok(verdict)
@@ -213,10 +213,10 @@ mod tests {
     #[test]
     fn any_first_sequence_is_accepted_without_history_but_a_new_epoch_begins_with_zero() {
         let mut producers = Producers::default();
-        assert_eq!(append(&mut producers, batch(1, 3, 77, 1), 0), Ok(Verdict::New));
+        assert_eq!(append(&mut producers, batch(1, 3, 77, 1), 0), Ok(SequenceCheck::New));
         let refused = Err(AppendError::OutOfOrderSequence { first: 78, last: -1 });
         assert_eq!(append(&mut producers, batch(1, 4, 78, 1), 1), refused);
-        assert_eq!(append(&mut producers, batch(1, 4, 0, 1), 1), Ok(Verdict::New));
+        assert_eq!(append(&mut producers, batch(1, 4, 0, 1), 1), Ok(SequenceCheck::New));
         let fenced = Err(AppendError::InvalidProducerEpoch { epoch: 3, current: 4 });
         assert_eq!(append(&mut producers, batch(1, 3, 78, 1), 2), fenced);
     }
@@ -225,10 +225,10 @@ mod tests {
     fn the_last_five_batches_are_known_again_and_the_sixth_is_out_of_order() {
         let mut producers = Producers::default();
         for i in 0..6 {
-            assert_eq!(append(&mut producers, batch(1, 0, 2 * i, 2), 100 + i as i64), Ok(Verdict::New));
+            assert_eq!(append(&mut producers, batch(1, 0, 2 * i, 2), 100 + i as i64), Ok(SequenceCheck::New));
         }
         for i in 1..6 {
-            let original = Ok(Verdict::Duplicate { base_offset: 100 + i as i64 });
+            let original = Ok(SequenceCheck::Duplicate { base_offset: 100 + i as i64 });
             assert_eq!(append(&mut producers, batch(1, 0, 2 * i, 2), 0), original);
         }
         let forgotten = Err(AppendError::OutOfOrderSequence { first: 0, last: 11 });
@@ -240,9 +240,9 @@ mod tests {
     #[test]
     fn sequences_go_on_with_zero_after_the_largest() {
         let mut producers = Producers::default();
-        assert_eq!(append(&mut producers, batch(1, 0, i32::MAX - 1, 2), 0), Ok(Verdict::New));
+        assert_eq!(append(&mut producers, batch(1, 0, i32::MAX - 1, 2), 0), Ok(SequenceCheck::New));
         assert!(append(&mut producers, batch(1, 0, 1, 1), 2).is_err());
-        assert_eq!(append(&mut producers, batch(1, 0, 0, 1), 2), Ok(Verdict::New));
+        assert_eq!(append(&mut producers, batch(1, 0, 0, 1), 2), Ok(SequenceCheck::New));
     }
 
     #[test]

@@ -12,11 +12,11 @@ mod cursors;
 mod id;
 mod ids;
 mod index;
-mod keeping;
 mod key;
 mod leases;
 mod leasing;
 mod owners;
+mod retention;
 mod rows;
 mod rules;
 mod sizes;
@@ -26,22 +26,24 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use command::{Batch, Change, Claim, Claimed, Command, Count, CursorRef, Refusal, Reply, Start, Take, Terms, When};
-pub use condition::{Condition, KeyEnd, Replaces, Unmet};
+pub use command::{
+    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Reply, Start, StreamRefusal, Take, Terms, When,
+};
+pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
 pub(crate) use cursors::Scene;
 pub use id::{Extent, Head, Id, IdRefusal, Position, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
-pub use keeping::{Discard, Keeping, Until};
 pub use key::{Key, Part};
-pub use leases::{Delivered, Lease, Leases, Receipt, Verdict};
+pub use leases::{Delivered, Lease, LeaseVerdict, Leases, Receipt};
 pub use owners::{Consumer, Owner};
+pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
 pub use rules::{OrderedBy, Rules, RulesError};
 pub use sizes::Block;
-pub use view::{ConsumerView, CursorView, LeasesView, Pending, StreamView, Usage};
+pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};
 
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
@@ -51,7 +53,7 @@ const RUN_BYTES: usize = 48;
 const ORIGINAL_BYTES: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stream {
+pub struct StreamState {
     /// Set if the log has a topic of its own, which gives records ids by their time.
     head: Option<Head>,
     ids: ids::Ids,
@@ -59,7 +61,7 @@ pub struct Stream {
     gone: OffsetSet,
     /// Where the record of each deduplication key went.
     originals: BTreeMap<u128, Position>,
-    keeping: Keeping,
+    limits: StreamLimits,
     /// This and the index are empty without rules.
     sizes: sizes::Sizes,
     index: index::Index,
@@ -68,7 +70,7 @@ pub struct Stream {
     touched: BTreeSet<Key>,
 }
 
-impl Stream {
+impl StreamState {
     /// Estimated memory use.
     pub fn bytes(&self) -> usize {
         self.own_bytes() + self.cursors.bytes()
@@ -129,10 +131,10 @@ impl Stream {
     }
 
     /// Removes records, and returns how many of them were present.
-    pub(crate) fn remove(&mut self, positions: &[Position], extent: Extent) -> Result<u64, Refusal> {
-        let mut head = self.head.ok_or(Refusal::NotOwnTopic)?;
+    pub(crate) fn remove(&mut self, positions: &[Position], extent: Extent) -> Result<u64, StreamRefusal> {
+        let mut head = self.head.ok_or(StreamRefusal::NotOwnTopic)?;
         if self.is_full() {
-            return Err(Refusal::StreamFull);
+            return Err(StreamRefusal::StreamFull);
         }
 
         let mut removed = 0;

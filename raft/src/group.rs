@@ -50,7 +50,7 @@ pub struct Proposed {
     pub reply: Reply,
 }
 
-/// A replica of a group. Clones share the replica, which runs until `Groups::close`.
+/// A replica of a group. Clones share the replica, which runs until `RaftGroups::close`.
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<Inner>,

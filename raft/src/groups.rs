@@ -31,7 +31,7 @@ use crate::{Error, Group, Kind, Options, Terms, Transport, owner, quarantine};
 
 /// The groups of one node. Clones share them.
 #[derive(Clone)]
-pub struct Groups {
+pub struct RaftGroups {
     inner: Arc<Inner>,
 }
 
@@ -112,7 +112,7 @@ impl Inner {
     }
 }
 
-impl Groups {
+impl RaftGroups {
     /// Hosts groups on one store and one transport.
     pub fn new(options: Options, writer: Writer, reader: Reader, transport: Arc<dyn Transport>) -> Self {
         let throttle = Arc::new(Throttle::new(options.catch_up_bytes_per_second));
@@ -131,7 +131,7 @@ impl Groups {
             woken: Mutex::default(),
             resumable: Mutex::new(led),
         };
-        Groups { inner: Arc::new(inner) }
+        RaftGroups { inner: Arc::new(inner) }
     }
 
     /// Lets all groups propose the entries of this level of `storage.version`. The level starts at 1 and never falls.

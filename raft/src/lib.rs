@@ -46,7 +46,7 @@ pub use change::{Goal, Step};
 pub use digests::StateDigest;
 pub use error::{Error, ProposeError};
 pub use group::{Group, Proposed};
-pub use groups::Groups;
+pub use groups::RaftGroups;
 pub use owner::owner;
 pub use purge::Space;
 pub use sleep::rules::{ClusterView, Neighbour};

@@ -132,7 +132,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::{Frame, Groups, Kind, Lane, Options, Transport, TransportError};
+    use crate::{Frame, Kind, Lane, Options, RaftGroups, Transport, TransportError};
 
     struct Panicking;
 
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_panic_in_a_task_that_openraft_never_joins_stops_the_group() {
         let (writer, reader) = storage::open(SimDisk::new(1).open(), storage::Options::default()).unwrap();
-        let groups = Groups::new(Options::default(), writer, reader, Arc::new(Panicking));
+        let groups = RaftGroups::new(Options::default(), writer, reader, Arc::new(Panicking));
         let founders = [1, 2].map(|node| ReplicaId::new(NodeId(node), 1));
 
         // The first founder campaigns, and openraft asks for each vote in a task of its own.

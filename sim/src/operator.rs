@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
 use model::{NodeId, PartitionIndex};
 use node::access::Caller;
-use node::cluster::{FeatureChange, NotBegun, Operating};
+use node::cluster::{ClusterAdmin, FeatureChange, NotBegun};
 use node::rooms::Rooms;
 
 /// The request for `fault`, or `None` if it is no operator's action. `nth` looks up a partition by its number.
@@ -19,7 +19,7 @@ pub fn work(
     rooms: Rooms,
     nth: impl Fn(u32) -> Option<(String, PartitionIndex)>,
 ) -> Option<BoxFuture<'static, ()>> {
-    let cluster = Operating::node(rooms.cluster.clone());
+    let cluster = ClusterAdmin::node(rooms.cluster.clone());
     let asked = match *fault {
         Fault::Rebalance => async move { cluster.rebalance(false).await.map(drop) }.boxed(),
         Fault::Relocate { nth: number, ref to } => {
@@ -48,7 +48,7 @@ async fn finalize(rooms: Rooms) -> Result<(), NotBegun> {
     Ok(())
 }
 
-async fn steer_all(cluster: Operating, to: OperationState) -> Result<(), NotBegun> {
+async fn steer_all(cluster: ClusterAdmin, to: OperationState) -> Result<(), NotBegun> {
     let open: Vec<u64> = cluster.image().open_operations().map(|operation| operation.id).collect();
     for id in open {
         if let Err(NotBegun::Controller(error)) = cluster.steer(id, to).await {

@@ -9,7 +9,7 @@ const DOORS: &[&str] = &["kafka", "amqp", "redis", "nats", "admin", "console"];
 const SHORTCUTS: &[(&str, &str)] = &[
     (".publish_to", "a queue without the checks of Queues::admit"),
     ("Permit::node", "a room without asking Access::authorize"),
-    ("Operating::node", "the cluster without asking Access::authorize"),
+    ("ClusterAdmin::node", "the cluster without asking Access::authorize"),
     ("Caller::owner", "a room with the rights of the node"),
     ("AppendRequest {", "a log without the checks of Log::admit"),
 ];

@@ -40,7 +40,7 @@ pub use policies::{AppliesTo, Policy};
 pub(super) use queues::refuse_growth;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
-pub use stream_arguments::{StreamLimits, age_ms};
+pub use stream_arguments::{RetentionArguments, age_ms};
 pub(super) use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
 pub use streams::{NewStream, Origin, StreamSwitch};
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};

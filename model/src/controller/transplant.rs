@@ -58,7 +58,7 @@ impl Snapshot {
         }
 
         for stream in Arc::make_mut(&mut Arc::make_mut(&mut self.settings.sections).subject_streams).values_mut() {
-            Arc::make_mut(stream).keeping.age_ms = None;
+            Arc::make_mut(stream).limits.age_ms = None;
         }
 
         let offsets_retention = "offsets.retention.minutes";

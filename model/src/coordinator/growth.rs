@@ -23,7 +23,7 @@ const LENGTH_BYTES: usize = 5;
 
 /// Why a command is not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum GrowthRefusal {
     /// The shard has no room; clients give up at this code.
     Full(Code),
     /// The id of the group is longer than [`GROUP_ID_BYTES_MAX`].
@@ -36,8 +36,8 @@ impl CoordinatorMachine {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
-    /// As [`Refusal`] says.
-    pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, Refusal> {
+    /// As [`GrowthRefusal`] says.
+    pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, GrowthRefusal> {
         match command {
             Command::Commit(commit) => self.check_ids(&commit.who, false)?,
             Command::Join(join) => self.check_ids(&join.who, join.is_new)?,
@@ -51,8 +51,8 @@ impl CoordinatorMachine {
             return Ok(growth);
         }
         match command {
-            Command::Commit(_) => Err(Refusal::Full(Code::InvalidCommitOffsetSize)),
-            _ => Err(Refusal::Full(Code::GroupMaxSizeReached)),
+            Command::Commit(_) => Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize)),
+            _ => Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)),
         }
     }
 
@@ -66,12 +66,12 @@ impl CoordinatorMachine {
     ///
     /// # Errors
     /// `GroupId`, `MemberId`.
-    pub fn check_ids(&self, who: &Who, is_new: bool) -> Result<(), Refusal> {
+    pub fn check_ids(&self, who: &Who, is_new: bool) -> Result<(), GrowthRefusal> {
         if who.group.len() > GROUP_ID_BYTES_MAX && !self.groups.contains_key(&who.group) {
-            return Err(Refusal::GroupId);
+            return Err(GrowthRefusal::GroupId);
         }
         let longest = who.member.len().max(who.instance.as_ref().map_or(0, String::len));
-        if is_new && longest > GROUP_ID_BYTES_MAX { Err(Refusal::MemberId) } else { Ok(()) }
+        if is_new && longest > GROUP_ID_BYTES_MAX { Err(GrowthRefusal::MemberId) } else { Ok(()) }
     }
 
     /// Bytes that the command adds at most, if it is accepted.

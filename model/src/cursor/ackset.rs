@@ -15,7 +15,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{
-    Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Refusal, Reply, Settlement, Verdict,
+    AckSetRefusal, Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Reply, Settlement, Verdict,
 };
 pub use dispatch::{ConsumerId, Delivery, Dispatch};
 pub use outbox::{Dead, Inbox, Sending, Taking};
@@ -51,7 +51,7 @@ impl AckSet {
     ///
     /// # Errors
     /// The command is refused and has no effect. Each settlement of a `Settle` is accepted or refused by itself.
-    pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, Refusal> {
+    pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, AckSetRefusal> {
         self.wake(at.leader_ts);
         let result = self.command(at, command);
         self.raise_floor();
@@ -74,7 +74,7 @@ impl AckSet {
         self.reserved = bytes;
     }
 
-    fn command(&mut self, at: At, command: Command) -> Result<Reply, Refusal> {
+    fn command(&mut self, at: At, command: Command) -> Result<Reply, AckSetRefusal> {
         let changed = match command {
             Command::Publish { next, facts } => self.publish(at, next, &facts)?,
             Command::Settle(settlements) => {

@@ -7,7 +7,8 @@ use super::Level::{self, V4};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
-    Batch, Change, Command, Count, Discard, Keeping, Leases, OrderedBy, Rules, Terms, Until, Verdict, When,
+    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, RetentionPolicy, Rules, StreamLimits,
+    Terms, When,
 };
 
 impl Batch {
@@ -54,7 +55,7 @@ impl Terms {
     }
 }
 
-impl Verdict {
+impl LeaseVerdict {
     fn level(self) -> Level {
         match self {
             Self::Accept | Self::Reject | Self::Release { .. } | Self::Renew | Self::Retire => V4,
@@ -74,13 +75,20 @@ impl Rules {
 
 impl Leases {
     fn level(&self) -> Level {
-        let Self { times_ms: _, pending_max: _, subjects: _, is_cumulative: _, expires_ms: _, pushes_to: _, note: _ } =
-            self;
+        let Self {
+            ack_wait_ms: _,
+            pending_max: _,
+            subjects: _,
+            is_cumulative: _,
+            expires_ms: _,
+            pushes_to: _,
+            protocol_config: _,
+        } = self;
         V4
     }
 }
 
-impl Keeping {
+impl StreamLimits {
     fn level(&self) -> Level {
         let Self {
             version: _,
@@ -90,12 +98,15 @@ impl Keeping {
             age_ms: _,
             window_ms: _,
             discard,
-            until,
+            retention,
             is_indexed: _,
             is_sealed: _,
         } = self;
-        match (discard, until) {
-            (Discard::Old | Discard::New | Discard::NewPerKey, Until::Limits | Until::Accepted | Until::Unwanted) => V4,
+        match (discard, retention) {
+            (
+                Discard::Old | Discard::New | Discard::NewPerKey,
+                RetentionPolicy::Limits | RetentionPolicy::WorkQueue | RetentionPolicy::Interest,
+            ) => V4,
         }
     }
 }

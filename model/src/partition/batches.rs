@@ -11,9 +11,9 @@ use crate::cursor::MessageMeta;
 use crate::cursor::ackset::Fact;
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
-use crate::producer::Verdict;
+use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
-use crate::stream::{Block, IdRefusal, Position, Run, Unmet, WantedId};
+use crate::stream::{Block, IdRefusal, Position, Run, UnmetCondition, WantedId};
 use crate::{check, limits};
 
 enum Judgement {
@@ -90,7 +90,7 @@ impl PartitionMachine {
             return Err(AppendError::OffsetsExhausted);
         }
         if facts.has_producer()
-            && let Verdict::Duplicate { base_offset } = self.producers.judge(&facts)?
+            && let SequenceCheck::Duplicate { base_offset } = self.producers.judge(&facts)?
         {
             return Ok(Judgement::Duplicate { base_offset });
         }
@@ -151,7 +151,7 @@ impl PartitionMachine {
         let key = meta.filter(|meta| meta.id.is_some()).and_then(|meta| meta.once);
         if let Some(position) = key.and_then(|once| self.stream.original(once.key)) {
             return match meta.and_then(MessageMeta::condition) {
-                Some(_) => AppendReply::Err(IdRefusal::Unmet(Unmet::Duplicate(position.offset)).into()),
+                Some(_) => AppendReply::Err(IdRefusal::Unmet(UnmetCondition::Duplicate(position.offset)).into()),
                 None => AppendReply::Identified { position, is_new: false },
             };
         }

@@ -8,7 +8,7 @@ use super::{Out, PartitionMachine, Write};
 use crate::append::AppendError;
 use crate::apply::At;
 use crate::cursor::ackset::{
-    AckSet, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Refusal, Reply, Row, Settlement, Taking,
+    AckSet, AckSetRefusal, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Reply, Row, Settlement, Taking,
     Value, Verdict,
 };
 use crate::cursor::{Batch, CursorCommand, CursorRefusal, DeadLetterMeta, MessageMeta, Once, Recent};
@@ -152,7 +152,7 @@ impl Cursors {
 
     fn begin(&mut self, at: At, Extent { start, next }: Extent, cursor: u32, config: Config, out: &mut Out) -> Outcome {
         if self.open.len() >= limits::CURSORS_PER_LOG_MAX {
-            return Err(Refusal::TooMany.into());
+            return Err(AckSetRefusal::TooMany.into());
         }
         let mut begun = AckSet::default();
         for command in
@@ -192,10 +192,10 @@ impl Cursors {
 }
 
 /// Bounds a command by the log's real extent, which its proposer may not have known.
-fn within(extent: Extent, command: Command) -> Result<Command, Refusal> {
+fn within(extent: Extent, command: Command) -> Result<Command, AckSetRefusal> {
     match command {
         Command::Publish { facts, .. } => Ok(Command::Publish { next: extent.next, facts }),
-        Command::LogStart(start) if start > extent.start => Err(Refusal::OutOfRange),
+        Command::LogStart(start) if start > extent.start => Err(AckSetRefusal::OutOfRange),
         other => Ok(other),
     }
 }

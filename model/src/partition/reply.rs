@@ -21,7 +21,7 @@ pub enum Reply {
     /// One reply per command of a cursor batch, in order.
     Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
     /// One reply per command of a stream batch, in order.
-    Stream(Vec<Result<stream::Reply, stream::Refusal>>),
+    Stream(Vec<Result<stream::Reply, stream::StreamRefusal>>),
 }
 
 /// Why a whole entry has no effect. A healthy cluster should see none of these.

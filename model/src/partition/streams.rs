@@ -7,10 +7,10 @@ use crate::command::Payload;
 use crate::cursor::ackset;
 use crate::limits;
 use crate::named::Named;
-use crate::stream::{self, Batch, Command, Identity, Refusal, Row, Scene, Stream};
+use crate::stream::{self, Batch, Command, Identity, Row, Scene, StreamRefusal, StreamState};
 
 impl PartitionMachine {
-    pub fn stream(&self) -> &Stream {
+    pub fn stream(&self) -> &StreamState {
         &self.stream
     }
 
@@ -30,7 +30,7 @@ impl PartitionMachine {
         command: Command,
         rows: &mut Vec<Row>,
         out: &mut Out,
-    ) -> Result<stream::Reply, Refusal> {
+    ) -> Result<stream::Reply, StreamRefusal> {
         let extent = self.extent();
         let scene = Scene { at, extent, room: self.room() };
         let changed = match command {
@@ -39,11 +39,11 @@ impl PartitionMachine {
                 0
             }
             Command::SetHead { head, checked } => self.stream.replace_head(head, checked, extent).map(|()| 0)?,
-            Command::Trim { .. } | Command::Remove(_) if self.stream.keeping().is_sealed => {
-                return Err(Refusal::Id(stream::Unmet::Sealed.into()));
+            Command::Trim { .. } | Command::Remove(_) if self.stream.limits().is_sealed => {
+                return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
             }
-            Command::Trim { .. } if !self.stream.has_head() => return Err(Refusal::NotOwnTopic),
-            Command::Trim { before } if before > extent.next => return Err(ackset::Refusal::OutOfRange.into()),
+            Command::Trim { .. } if !self.stream.has_head() => return Err(StreamRefusal::NotOwnTopic),
+            Command::Trim { before } if before > extent.next => return Err(ackset::AckSetRefusal::OutOfRange.into()),
             Command::Trim { before } => {
                 let trimmed = self.stream.count(extent.start, before.max(0));
                 self.raise_log_start(at, before, out);
@@ -55,15 +55,15 @@ impl PartitionMachine {
                 removed
             }
             Command::Open { name, token, start, rules: Named(rules) } => {
-                return self.stream.open(Identity { name, born: at.index, token, rules }, start, scene, rows);
+                return self.stream.open(Identity { name, generation: at.index, token, rules }, start, scene, rows);
             }
             Command::Change(cursor, change) => {
                 let reply = self.stream.change(cursor, change, scene, rows);
                 self.trim_to_rules(at, out);
                 return reply;
             }
-            Command::Keep(Named(keeping)) => {
-                self.stream.keep(keeping, extent);
+            Command::Keep(Named(limits)) => {
+                self.stream.keep(limits, extent);
                 self.trim_to_rules(at, out);
                 0
             }
@@ -74,7 +74,7 @@ impl PartitionMachine {
     /// Moves the log start behind what the stream's rules do not keep.
     pub(super) fn trim_to_rules(&mut self, at: At, out: &mut Out) {
         let extent = self.extent();
-        if self.stream.keeping().version == 0 || extent.start == extent.next {
+        if self.stream.limits().version == 0 || extent.start == extent.next {
             return;
         }
         let start = self.stream.kept_from(extent);

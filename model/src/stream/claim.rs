@@ -3,7 +3,7 @@
 
 use super::cursor::Around;
 use super::owners::OWNER_BYTES;
-use super::{Claim, Claimed, Count, Cursor, Owner, Position, Refusal, Terms, When};
+use super::{Claim, Claimed, Count, Cursor, Owner, Position, StreamRefusal, Terms, When};
 use crate::cursor::ackset::{Ranges, Reason, Verdict};
 use crate::limits;
 
@@ -19,7 +19,7 @@ enum Fate {
 }
 
 impl Cursor {
-    pub(super) fn claim(&mut self, claim: Claim, around: Around<'_>) -> Result<Claimed, Refusal> {
+    pub(super) fn claim(&mut self, claim: Claim, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
         let Claim { consumer: name, token, messages, terms } = claim;
         let mut claimed = Claimed { messages: self.owners.with_token(token), dropped: Vec::new() };
         if !claimed.messages.is_empty() {
@@ -84,7 +84,7 @@ impl Cursor {
     }
 
     /// Messages for which there is no room keep their owners, until a later claim finds room.
-    pub(super) fn kill(&mut self, mut messages: Vec<Position>, around: Around<'_>) -> Result<(), Refusal> {
+    pub(super) fn kill(&mut self, mut messages: Vec<Position>, around: Around<'_>) -> Result<(), StreamRefusal> {
         while !messages.is_empty() && self.has_room(messages.len() * limits::CURSOR_MESSAGE_BYTES, around).is_err() {
             messages.truncate(messages.len() / 2);
         }

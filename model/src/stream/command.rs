@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Head, Id, IdRefusal, Keeping, Position, Receipt, Rules};
+use super::{Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
 use crate::named::Named;
@@ -35,16 +35,17 @@ pub enum Command {
     },
     Change(CursorRef, Change),
     /// Gives a log with a topic of its own its rules, unless it has newer ones.
-    Keep(Named<Keeping>),
+    Keep(Named<StreamLimits>),
 }
 
-/// A named cursor of a log. Numbers are reused; `born` keeps a late command away from a successor.
+/// A named cursor of a log. Numbers are reused; `generation` keeps a late command away from a successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CursorRef {
     /// From 1 on, since the queue's cursor is number 0.
     pub number: u32,
     /// The Raft index of the entry that created the cursor.
-    pub born: u64,
+    #[serde(rename = "born")]
+    pub generation: u64,
 }
 
 /// Where a cursor begins or goes on.
@@ -150,7 +151,7 @@ pub struct Claimed {
 
 /// Why a command has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum StreamRefusal {
     #[error("there is no such cursor")]
     NoCursor,
     #[error("a cursor of this name exists already")]
@@ -170,5 +171,5 @@ pub enum Refusal {
     #[error(transparent)]
     Id(IdRefusal),
     #[error(transparent)]
-    Invalid(#[from] ackset::Refusal),
+    Invalid(#[from] ackset::AckSetRefusal),
 }

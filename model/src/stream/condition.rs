@@ -11,9 +11,11 @@ pub struct Condition {
     pub key: Option<u128>,
     pub replaces: Replaces,
     /// The offset that the record must get.
-    pub next: Option<i64>,
+    #[serde(rename = "next")]
+    pub expected_offset: Option<i64>,
     /// The deduplication key that the stream's last record must have.
-    pub once: Option<u128>,
+    #[serde(rename = "once")]
+    pub expected_last_message_id: Option<u128>,
     pub of_key: Option<KeyEnd>,
 }
 
@@ -37,14 +39,15 @@ pub struct KeyEnd {
 
 /// Why a stream refuses a record for its rules, or for its writer's condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Unmet {
+pub enum UnmetCondition {
     #[error("the record is a duplicate of that at offset {0}")]
     Duplicate(i64),
     /// With the offset after the last record of the stream, or of the key.
     #[error("wrong last sequence: {0}")]
     Unexpected(i64),
     #[error("the last record has another message id")]
-    UnexpectedOnce,
+    #[serde(rename = "UnexpectedOnce")]
+    WrongLastMessageId,
     /// The index does not reach back to what the writer has checked.
     #[error("the last record of the key is not known")]
     Unchecked,
@@ -64,12 +67,17 @@ pub enum Unmet {
 
 impl Condition {
     pub(crate) fn write(&self, out: &mut BytesMut) {
-        let fields = [self.key.is_some(), self.next.is_some(), self.once.is_some(), self.of_key.is_some()];
+        let fields = [
+            self.key.is_some(),
+            self.expected_offset.is_some(),
+            self.expected_last_message_id.is_some(),
+            self.of_key.is_some(),
+        ];
         out.put_u8(fields.into_iter().enumerate().map(|(bit, is_there)| u8::from(is_there) << bit).sum());
         out.put_u8(self.replaces as u8);
         self.key.into_iter().for_each(|key| out.put_u128_le(key));
-        self.next.into_iter().for_each(|next| out.put_i64_le(next));
-        self.once.into_iter().for_each(|once| out.put_u128_le(once));
+        self.expected_offset.into_iter().for_each(|next| out.put_i64_le(next));
+        self.expected_last_message_id.into_iter().for_each(|once| out.put_u128_le(once));
         if let Some(KeyEnd { next, checked }) = self.of_key {
             out.put_i64_le(next);
             out.put_i64_le(checked);
@@ -86,10 +94,10 @@ impl Condition {
             condition.key = Some(bytes.try_get_u128_le().ok()?);
         }
         if has(1) {
-            condition.next = Some(bytes.try_get_i64_le().ok()?);
+            condition.expected_offset = Some(bytes.try_get_i64_le().ok()?);
         }
         if has(2) {
-            condition.once = Some(bytes.try_get_u128_le().ok()?);
+            condition.expected_last_message_id = Some(bytes.try_get_u128_le().ok()?);
         }
         if has(3) {
             condition.of_key =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Key, Stream};
+use super::{Key, StreamState};
 
 /// Samples are this many bytes apart at least, and further once that keeps their number small.
 const STEP_BYTES: u64 = 4 << 10;
@@ -16,7 +16,7 @@ pub(super) struct Cost {
     pub(super) samples: BTreeMap<i64, u64>,
 }
 
-impl Stream {
+impl StreamState {
     /// Counts bytes that are applied while the log goes from `start` to `next`.
     pub(crate) fn count_entry(&mut self, bytes: u64, start: i64, next: i64) {
         let Cost { total, samples } = &mut self.cost;

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::owners::{CONSUMER_BYTES, LEASE_BYTES, OWNER_BYTES, Owners};
 use super::{
-    Change, Claimed, Delivered, Extent, Id, Owner, Part, Position, Refusal, Reply, Rules, Start, Stream, Take,
+    Change, Claimed, Delivered, Extent, Id, Owner, Part, Position, Reply, Rules, Start, StreamRefusal, StreamState,
+    Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{self, AckSet, Config, OffsetSet, Ranges, Settlement, Verdict};
@@ -19,7 +20,8 @@ const CURSOR_BYTES: usize = 2_048;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub name: String,
-    pub born: u64,
+    #[serde(rename = "born")]
+    pub generation: u64,
     /// The token of the command that created the cursor.
     pub token: u64,
     pub rules: Rules,
@@ -75,13 +77,13 @@ pub(super) struct Around<'a> {
     pub(super) at: At,
     pub(super) extent: Extent,
     /// Without its cursors.
-    pub(super) stream: &'a Stream,
+    pub(super) stream: &'a StreamState,
     /// Bytes that the log's cursors may still take.
     pub(super) room: usize,
 }
 
 impl Cursor {
-    pub(super) fn open(identity: Identity, start: Start, around: Around<'_>) -> Result<Self, Refusal> {
+    pub(super) fn open(identity: Identity, start: Start, around: Around<'_>) -> Result<Self, StreamRefusal> {
         let rules = identity.rules.clone();
         let mut cursor = Cursor { identity, ..Cursor::default() };
         cursor.configure(rules, around)?;
@@ -95,7 +97,7 @@ impl Cursor {
         self.identity.bytes() + self.set.bytes() + self.owners.bytes() + self.died.bytes()
     }
 
-    pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, Refusal> {
+    pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, StreamRefusal> {
         self.follow_log(around)?;
         let changed = match change {
             // The cursor's log removes it.
@@ -119,13 +121,13 @@ impl Cursor {
             }
             Change::Revive(count) => self.revive(count, around),
             Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
-            Change::Letters(_) => return Err(ackset::Refusal::NotDead.into()),
+            Change::Letters(_) => return Err(ackset::AckSetRefusal::NotDead.into()),
         };
         Ok(Reply::Changed(changed))
     }
 
     /// Applies a command to the ack-set, and returns the number of changed messages.
-    fn run(&mut self, command: ackset::Command, around: Around<'_>) -> Result<u64, Refusal> {
+    fn run(&mut self, command: ackset::Command, around: Around<'_>) -> Result<u64, StreamRefusal> {
         Ok(match self.set.apply(around.at, command, &mut self.set_rows)? {
             ackset::Reply::Changed(count) => count,
             ackset::Reply::Settled(each) => each.into_iter().sum::<Result<u64, _>>()?,
@@ -133,24 +135,29 @@ impl Cursor {
         })
     }
 
-    pub(super) fn settle(&mut self, verdict: Verdict, ranges: Ranges, around: Around<'_>) -> Result<u64, Refusal> {
+    pub(super) fn settle(
+        &mut self,
+        verdict: Verdict,
+        ranges: Ranges,
+        around: Around<'_>,
+    ) -> Result<u64, StreamRefusal> {
         self.run(ackset::Command::Settle(vec![Settlement { verdict, ranges }]), around)
     }
 
-    fn follow_log(&mut self, around: Around<'_>) -> Result<(), Refusal> {
+    fn follow_log(&mut self, around: Around<'_>) -> Result<(), StreamRefusal> {
         let Extent { start, next } = around.extent;
         if self.set.state().next < next {
             self.run(ackset::Command::Publish { next, facts: Vec::new() }, around)?;
         }
         if self.set.state().start < start {
             let passed = self.run(ackset::Command::LogStart(start), around)?;
-            self.progress.lost += if around.stream.keeping.can_lose() { passed } else { 0 };
+            self.progress.lost += if around.stream.limits.can_lose() { passed } else { 0 };
             self.died.remove(0, start);
         }
         Ok(())
     }
 
-    fn configure(&mut self, rules: Rules, around: Around<'_>) -> Result<u64, Refusal> {
+    fn configure(&mut self, rules: Rules, around: Around<'_>) -> Result<u64, StreamRefusal> {
         let bytes = |rules: &Rules| rules.leases.as_ref().map_or(0, |leases| leases.bytes());
         if bytes(&rules) > bytes(&self.identity.rules) {
             self.has_room(bytes(&rules), around)?;
@@ -161,7 +168,7 @@ impl Cursor {
         self.run(ackset::Command::Configure(config), around)
     }
 
-    fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, Refusal> {
+    fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRefusal> {
         let changed = self.run(ackset::Command::Seek { to: start.offset }, around)?;
         let Start { offset: sought, after, read } = start;
 
@@ -175,17 +182,17 @@ impl Cursor {
     }
 
     /// Checks that there is room for `bytes` more.
-    pub(super) fn has_room(&self, bytes: usize, around: Around<'_>) -> Result<(), Refusal> {
+    pub(super) fn has_room(&self, bytes: usize, around: Around<'_>) -> Result<(), StreamRefusal> {
         if self.bytes() + bytes > limits::NAMED_CURSOR_BYTES_MAX {
-            return Err(Refusal::CursorFull);
+            return Err(StreamRefusal::CursorFull);
         }
-        if bytes > around.room { Err(Refusal::LogFull) } else { Ok(()) }
+        if bytes > around.room { Err(StreamRefusal::LogFull) } else { Ok(()) }
     }
 
     /// Checks that the consumer is known, or can be added with `spare` bytes left.
-    pub(super) fn admit(&self, consumer: &str, spare: usize, around: Around<'_>) -> Result<(), Refusal> {
+    pub(super) fn admit(&self, consumer: &str, spare: usize, around: Around<'_>) -> Result<(), StreamRefusal> {
         if consumer.len() > limits::CURSOR_NAME_BYTES_MAX {
-            return Err(Refusal::LongName);
+            return Err(StreamRefusal::LongName);
         }
         if self.owners.numbers.contains_key(consumer) {
             return Ok(());
@@ -193,7 +200,7 @@ impl Cursor {
         self.has_room(CONSUMER_BYTES + 2 * consumer.len() + spare, around)
     }
 
-    fn take(&mut self, take: Take, around: Around<'_>) -> Result<Claimed, Refusal> {
+    fn take(&mut self, take: Take, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
         let Take { consumer, token, skipped, messages: mut planned } = take;
         let mut messages = self.owners.with_token(token);
         if !messages.is_empty() {
@@ -235,7 +242,7 @@ impl Cursor {
     }
 
     /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.
-    fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, Refusal> {
+    fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, StreamRefusal> {
         for (from, to) in skipped.within(around.extent.next).unwrap_or_default() {
             let leased: Vec<Id> = self.owners.leases.range(from..to).map(|(_, (id, _))| *id).collect();
             leased.into_iter().for_each(|id| _ = self.owners.remove(id));

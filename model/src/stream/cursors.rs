@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::cursor::{Around, Identity};
-use super::{Change, Cursor, CursorRef, Extent, Refusal, Reply, Row, Start, Stream, Take, Until};
+use super::{Change, Cursor, CursorRef, Extent, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take};
 use crate::apply::At;
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -38,7 +38,7 @@ impl Cursors {
 
     fn get(&self, which: CursorRef) -> Option<&Cursor> {
         let cursor = self.open.get(&which.number)?;
-        (cursor.identity.born == which.born || planted::is(Bug::BornIgnored)).then_some(cursor)
+        (cursor.identity.generation == which.generation || planted::is(Bug::BornIgnored)).then_some(cursor)
     }
 
     fn remove(&mut self, which: CursorRef) -> Option<Cursor> {
@@ -50,10 +50,13 @@ impl Cursors {
     }
 }
 
-impl Stream {
+impl StreamState {
     pub fn cursor(&self, name: &str) -> Option<(CursorRef, &Cursor)> {
         let number = *self.cursors.numbers.get(name)?;
-        self.cursors.open.get(&number).map(|cursor| (CursorRef { number, born: cursor.identity.born }, cursor))
+        self.cursors
+            .open
+            .get(&number)
+            .map(|cursor| (CursorRef { number, generation: cursor.identity.generation }, cursor))
     }
 
     /// In the order of their names.
@@ -79,18 +82,23 @@ impl Stream {
         start: Start,
         scene: Scene,
         rows: &mut Vec<Row>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, StreamRefusal> {
         if let Some((_, known)) = self.cursor(&identity.name) {
-            return if known.identity.token == identity.token { Ok(Reply::Changed(0)) } else { Err(Refusal::Exists) };
+            return if known.identity.token == identity.token {
+                Ok(Reply::Changed(0))
+            } else {
+                Err(StreamRefusal::Exists)
+            };
         }
         if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
-            return Err(Refusal::LongName);
+            return Err(StreamRefusal::LongName);
         }
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
-        let number = numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(Refusal::TooManyCursors)?;
+        let number =
+            numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRefusal::TooManyCursors)?;
         let room = self.room(scene);
         if room < identity.bytes() + limits::CURSOR_BYTES_SPARE {
-            return Err(Refusal::LogFull);
+            return Err(StreamRefusal::LogFull);
         }
 
         let mut cursor =
@@ -106,9 +114,9 @@ impl Stream {
         change: Change,
         scene: Scene,
         rows: &mut Vec<Row>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, StreamRefusal> {
         let room = self.room(scene);
-        let mut cursor = self.cursors.remove(which).ok_or(Refusal::NoCursor)?;
+        let mut cursor = self.cursors.remove(which).ok_or(StreamRefusal::NoCursor)?;
         let passed = passed_by(&change, scene.extent);
         if change == Change::Close {
             rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
@@ -119,7 +127,7 @@ impl Stream {
         let reply = cursor.change(change, Around { at: scene.at, extent: scene.extent, stream: self, room });
         let mut accepted = std::mem::take(&mut cursor.accepted);
         // A cursor that only looks into a work queue takes nothing away from its workers.
-        if self.keeping.until == Until::Accepted && cursor.leases().is_none() {
+        if self.limits.retention == RetentionPolicy::WorkQueue && cursor.leases().is_none() {
             accepted.clear();
         }
         cursor.take_rows(which.number, rows);
@@ -130,11 +138,15 @@ impl Stream {
 
     fn erase_settled(&mut self, passed: Vec<(i64, i64)>, accepted: &[i64], extent: Extent) {
         let accepted = accepted.iter().filter(|offset| **offset >= extent.start).map(|offset| (*offset, offset + 1));
-        match self.keeping.until {
-            Until::Limits => {}
-            Until::Accepted if !planted::is(Bug::SkipRemoves) => accepted.for_each(|(from, to)| self.erase(from, to)),
-            Until::Accepted => accepted.chain(passed).for_each(|(from, to)| self.erase(from.max(extent.start), to)),
-            Until::Unwanted => self.erase_unwanted(&accepted.chain(passed).collect::<Vec<_>>(), extent),
+        match self.limits.retention {
+            RetentionPolicy::Limits => {}
+            RetentionPolicy::WorkQueue if !planted::is(Bug::SkipRemoves) => {
+                accepted.for_each(|(from, to)| self.erase(from, to))
+            }
+            RetentionPolicy::WorkQueue => {
+                accepted.chain(passed).for_each(|(from, to)| self.erase(from.max(extent.start), to))
+            }
+            RetentionPolicy::Interest => self.erase_unwanted(&accepted.chain(passed).collect::<Vec<_>>(), extent),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Condition, Unmet};
+use super::{Condition, UnmetCondition};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Id {
@@ -60,7 +60,7 @@ pub enum IdRefusal {
     #[error("the stream holds as many chosen ids and deduplication keys as it may: trim it, or let it choose the ids")]
     StreamFull,
     #[error(transparent)]
-    Unmet(#[from] Unmet),
+    Unmet(#[from] UnmetCondition),
 }
 
 impl Id {

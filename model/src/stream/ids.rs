@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extent, Head, Id, IdRefusal, Key, Position, Refusal, Stream, WantedId};
+use super::{Extent, Head, Id, IdRefusal, Key, Position, StreamRefusal, StreamState, WantedId};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::record::BatchFacts;
@@ -73,7 +73,7 @@ impl Ids {
     }
 }
 
-impl Stream {
+impl StreamState {
     pub fn has_head(&self) -> bool {
         self.head.is_some()
     }
@@ -162,10 +162,10 @@ impl Stream {
     }
 
     /// Replaces the counters. The proposer has compared `head.last` with the records below `checked`.
-    pub(crate) fn replace_head(&mut self, head: Head, checked: i64, extent: Extent) -> Result<(), Refusal> {
-        let before = self.head.ok_or(Refusal::NotOwnTopic)?;
+    pub(crate) fn replace_head(&mut self, head: Head, checked: i64, extent: Extent) -> Result<(), StreamRefusal> {
+        let before = self.head.ok_or(StreamRefusal::NotOwnTopic)?;
         if extent.next > checked && head.last < before.last {
-            return Err(Refusal::Id(IdRefusal::NotGreater));
+            return Err(StreamRefusal::Id(IdRefusal::NotGreater));
         }
         self.set_head(head);
         Ok(())

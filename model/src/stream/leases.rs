@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Leases {
     /// How long the first delivery lasts, the second, and so on. The last time holds for all further ones.
-    pub times_ms: Vec<i64>,
+    #[serde(rename = "times_ms")]
+    pub ack_wait_ms: Vec<i64>,
     /// No unread message is handed out while so many are pending.
     pub pending_max: u64,
     /// The cursor passes over the records whose subject matches none of these patterns, unless there are none.
@@ -18,8 +19,9 @@ pub struct Leases {
     pub expires_ms: Option<i64>,
     /// The subject whose subscribers take the messages.
     pub pushes_to: Option<String>,
-    /// Whatever the door wants to remember.
-    pub note: String,
+    /// The consumer's configuration in its protocol's own form. Only the door reads it.
+    #[serde(rename = "note")]
+    pub protocol_config: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,11 +48,11 @@ pub struct Receipt {
     pub offset: i64,
     /// Which delivery of the message is meant. Only a verdict that ends the message counts for later ones too.
     pub deliveries: u64,
-    pub verdict: Verdict,
+    pub verdict: LeaseVerdict,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum LeaseVerdict {
     Accept,
     /// The message dies. A stream that removes settled records does so, unless a dead letter needs the record.
     Reject,
@@ -66,13 +68,13 @@ pub enum Verdict {
 
 impl Leases {
     pub(super) fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {
-        let own = self.times_ms.get(deliveries.saturating_sub(1) as usize).or(self.times_ms.last());
+        let own = self.ack_wait_ms.get(deliveries.saturating_sub(1) as usize).or(self.ack_wait_ms.last());
         now_ms.saturating_add(own.copied().unwrap_or(i64::MAX))
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let texts = self.subjects.iter().chain(&self.pushes_to).chain([&self.note]);
+        let texts = self.subjects.iter().chain(&self.pushes_to).chain([&self.protocol_config]);
         // In JSON a byte may need an escape.
-        2 * texts.map(String::len).sum::<usize>() + 20 * self.times_ms.len()
+        2 * texts.map(String::len).sum::<usize>() + 20 * self.ack_wait_ms.len()
     }
 }

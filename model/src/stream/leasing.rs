@@ -3,7 +3,8 @@
 
 use super::cursor::Around;
 use super::{
-    Claimed, Cursor, Delivered, Extent, Id, Lease, Leases, Owner, Part, Position, Receipt, Refusal, Until, Verdict,
+    Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, Leases, Owner, Part, Position, Receipt,
+    RetentionPolicy, StreamRefusal,
 };
 
 impl Cursor {
@@ -83,17 +84,22 @@ impl Cursor {
     }
 
     /// Returns the messages that have died for their deliveries.
-    pub(super) fn take_receipts(&mut self, receipts: Vec<Receipt>, around: Around<'_>) -> Result<Claimed, Refusal> {
+    pub(super) fn take_receipts(
+        &mut self,
+        receipts: Vec<Receipt>,
+        around: Around<'_>,
+    ) -> Result<Claimed, StreamRefusal> {
         let now_ms = around.at.leader_ts;
-        let is_removed = around.stream.keeping.until != Until::Limits && self.rules().dead_letter_topic.is_none();
+        let is_removed =
+            around.stream.limits.retention != RetentionPolicy::Limits && self.rules().dead_letter_topic.is_none();
         let mut spent = Vec::new();
         let mut rejected = Vec::new();
         for Receipt { offset, deliveries, verdict } in receipts {
-            if verdict == Verdict::Accept && self.leases().is_some_and(|leases| leases.is_cumulative) {
+            if verdict == LeaseVerdict::Accept && self.leases().is_some_and(|leases| leases.is_cumulative) {
                 let earlier: Vec<Id> = self.owners.leases.range(..offset).map(|(_, (id, _))| *id).collect();
                 earlier.into_iter().for_each(|id| _ = self.accept(id));
             }
-            if verdict == Verdict::Accept && around.stream.keeping.until != Until::Limits {
+            if verdict == LeaseVerdict::Accept && around.stream.limits.retention != RetentionPolicy::Limits {
                 self.accept_dead(offset);
             }
             let Some(((id, owner), lease)) = self.leased(offset).zip(self.lease(offset)) else { continue };
@@ -102,21 +108,21 @@ impl Cursor {
             let renewed_ms = self.leases().map_or(now_ms, |leases| leases.due_ms(owner.deliveries, now_ms));
 
             match verdict {
-                Verdict::Accept => _ = self.accept(id),
-                Verdict::Reject if is_removed || !is_there => _ = self.accept(id),
-                Verdict::Reject => rejected.push(message),
+                LeaseVerdict::Accept => _ = self.accept(id),
+                LeaseVerdict::Reject if is_removed || !is_there => _ = self.accept(id),
+                LeaseVerdict::Reject => rejected.push(message),
                 _ if deliveries != owner.deliveries => {}
-                Verdict::Release { delay_ms } => {
+                LeaseVerdict::Release { delay_ms } => {
                     self.owners.lease(message, Lease { due_ms: now_ms.saturating_add(delay_ms), ..lease });
                 }
-                Verdict::Renew => self.owners.lease(message, Lease { due_ms: renewed_ms, ..lease }),
-                Verdict::Retire if !is_there => _ = self.owners.remove(id),
-                Verdict::Retire if lease.due_ms <= now_ms && self.is_spent(&owner) => {
-                    // Without room to die, the message waits for another lease.
+                LeaseVerdict::Renew => self.owners.lease(message, Lease { due_ms: renewed_ms, ..lease }),
+                LeaseVerdict::Retire if !is_there => _ = self.owners.remove(id),
+                LeaseVerdict::Retire if lease.due_ms <= now_ms && self.is_spent(&owner) => {
+                    // If the cursor has no memory for a dead letter, retry after another lease.
                     self.owners.lease(message, Lease { due_ms: renewed_ms, ..lease });
                     spent.push(message);
                 }
-                Verdict::Retire => {}
+                LeaseVerdict::Retire => {}
             }
         }
 

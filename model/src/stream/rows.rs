@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Keeping, Key, Lease, Owner, Part, Position, Progress,
-    Run, Stream,
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, Owner, Part, Position, Progress, Run,
+    StreamLimits, StreamState,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -28,7 +28,7 @@ pub enum Value {
     Consumer(Consumer),
     Owner(Owner),
     Set(ackset::Value),
-    Keeping(Box<Named<Keeping>>),
+    Keeping(Box<Named<StreamLimits>>),
     Block(Block),
     Indexed(Indexed),
     /// Of `Owner`.
@@ -43,7 +43,7 @@ pub struct Row {
     pub value: Option<Value>,
 }
 
-impl Stream {
+impl StreamState {
     /// The rows outside of cursors that have changed since the last call.
     pub(crate) fn take_rows(&mut self, rows: &mut Vec<Row>) {
         let gone = self.gone.take_dirty().into_iter().map(Key::Gone);
@@ -59,7 +59,7 @@ impl Stream {
             Key::Cost => Some(self.cost.total).filter(|total| *total > 0).map(Value::Bytes),
             Key::Sample(offset) => self.cost.samples.get(&offset).copied().map(Value::Bytes),
             Key::Cursor(..) => None,
-            Key::Keeping => (self.keeping.version > 0).then(|| Value::Keeping(Box::new(Named(self.keeping)))),
+            Key::Keeping => (self.limits.version > 0).then(|| Value::Keeping(Box::new(Named(self.limits)))),
             Key::Block(offset) => self.sizes.blocks.get(&offset).copied().map(Value::Block),
             Key::Indexed(offset) => self.index.by_offset.get(&offset).copied().map(Value::Indexed),
         };
@@ -89,7 +89,7 @@ impl Stream {
             (Key::Original(key), Value::Original(position)) => _ = self.originals.insert(key, position),
             (Key::Cost, Value::Bytes(total)) => self.cost.total = total,
             (Key::Sample(offset), Value::Bytes(total)) => _ = self.cost.samples.insert(offset, total),
-            (Key::Keeping, Value::Keeping(keeping)) => self.keeping = keeping.0,
+            (Key::Keeping, Value::Keeping(limits)) => self.limits = limits.0,
             (Key::Block(offset), Value::Block(block)) => {
                 self.sizes.total = self.sizes.total.saturating_add(block.bytes);
                 self.sizes.blocks.insert(offset, block);
@@ -171,7 +171,11 @@ impl Cursor {
 
         cursor.set = AckSet::from_rows(of_set)?;
         cursor.take_rows(0, &mut Vec::new());
-        if cursor.identity.born > 0 && cursor.owners.is_sound() { Ok(cursor) } else { Err(InvariantId::CursorIndexes) }
+        if cursor.identity.generation > 0 && cursor.owners.is_sound() {
+            Ok(cursor)
+        } else {
+            Err(InvariantId::CursorIndexes)
+        }
     }
 }
 
@@ -188,8 +192,8 @@ impl Restored {
         self.0.insert(row.key, row.value);
     }
 
-    pub(crate) fn finish(self) -> Result<Stream, InvariantId> {
-        let mut stream = Stream::default();
+    pub(crate) fn finish(self) -> Result<StreamState, InvariantId> {
+        let mut stream = StreamState::default();
         let mut of_each: BTreeMap<u32, Vec<(Part, Value)>> = BTreeMap::new();
         for (key, value) in self.0.into_iter().filter_map(|(key, value)| Some((key, value?))) {
             if let Key::Cursor(number, part) = key {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extent, Key, Stream};
+use super::{Extent, Key, StreamState};
 use crate::record::BATCH_HEADER_BYTES;
 
 /// What a block counts in memory.
@@ -60,7 +60,7 @@ impl Sizes {
     }
 }
 
-impl Stream {
+impl StreamState {
     /// Takes the present records of `from..to` out of the count and the index, before they go.
     pub(super) fn forget(&mut self, from: i64, to: i64) {
         let first = self.sizes.blocks.range(..=from).next_back().map_or(from, |(first, _)| *first);

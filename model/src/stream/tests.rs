@@ -1,9 +1,9 @@
 //! A stream and its named cursors, driven through the partition's machine: against a naive model, against their own
 //! rows and checkpoints, and at their bounds.
 
-mod keeping;
 mod leases;
 mod naive;
+mod retention;
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Log {
         reply
     }
 
-    fn run(&mut self, command: Command) -> Result<Reply, Refusal> {
+    fn run(&mut self, command: Command) -> Result<Reply, StreamRefusal> {
         let payload = Payload::command(Tag::StreamBatch, self.now, Bytes::from_static(&[0; 1_000]));
         match self.apply(|machine, at, out| machine.apply_stream(at, &payload, Some(Batch(vec![command])), out)) {
             partition::Reply::Stream(mut replies) => replies.remove(0),
@@ -92,14 +92,14 @@ impl Log {
         Position { offset, id: self.machine.stream().id_of(offset, self.times[offset as usize]) }
     }
 
-    fn open(&mut self, name: &str, rules: Rules) -> Result<CursorRef, Refusal> {
+    fn open(&mut self, name: &str, rules: Rules) -> Result<CursorRef, StreamRefusal> {
         self.tokens += 1;
         let start = Start { offset: 0, after: Id::ZERO, read: None };
         self.run(Command::Open { name: name.to_owned(), token: self.tokens, start, rules: Named(rules) })?;
         Ok(self.machine.stream().cursor(name).unwrap().0)
     }
 
-    fn change(&mut self, which: CursorRef, change: Change) -> Result<u64, Refusal> {
+    fn change(&mut self, which: CursorRef, change: Change) -> Result<u64, StreamRefusal> {
         match self.run(Command::Change(which, change))? {
             Reply::Changed(count) => Ok(count),
             Reply::Claimed(claimed) => Ok(claimed.messages.len() as u64),
@@ -117,12 +117,12 @@ impl Log {
         Change::Take(Take { consumer, token: self.tokens, skipped: Ranges::default(), messages })
     }
 
-    fn take(&mut self, which: CursorRef, consumer: &str, count: usize) -> Result<u64, Refusal> {
+    fn take(&mut self, which: CursorRef, consumer: &str, count: usize) -> Result<u64, StreamRefusal> {
         let take = self.planned(which, consumer, count);
         self.change(which, take)
     }
 
-    fn claim(&mut self, which: CursorRef, consumer: &str, offset: i64, min_idle_ms: i64) -> Result<u64, Refusal> {
+    fn claim(&mut self, which: CursorRef, consumer: &str, offset: i64, min_idle_ms: i64) -> Result<u64, StreamRefusal> {
         self.tokens += 1;
         let terms = Terms { min_idle_ms, ..Terms::default() };
         let claim =
@@ -130,7 +130,7 @@ impl Log {
         self.change(which, Change::Claim(claim))
     }
 
-    fn view(&self, which: CursorRef) -> CursorView {
+    fn view(&self, which: CursorRef) -> NamedCursorView {
         let stream = self.machine.stream();
         stream.cursor_at(which).unwrap().view(stream, self.machine.extent())
     }
@@ -171,8 +171,8 @@ fn another_log_numbers_its_records_and_lets_no_client_delete_them() {
     let mut log = Log::default();
     assert_eq!(log.add(WantedId::Next), Ok(id(0, 1)));
     assert_eq!(log.add(WantedId::InMs(7)), Err(IdRefusal::NotOwnTopic));
-    assert_eq!(log.run(Command::Trim { before: 1 }), Err(Refusal::NotOwnTopic));
-    assert_eq!(log.run(Command::Remove(vec![log.position(0)])), Err(Refusal::NotOwnTopic));
+    assert_eq!(log.run(Command::Trim { before: 1 }), Err(StreamRefusal::NotOwnTopic));
+    assert_eq!(log.run(Command::Remove(vec![log.position(0)])), Err(StreamRefusal::NotOwnTopic));
 }
 
 #[test]
@@ -200,12 +200,12 @@ fn a_repeated_take_gets_the_same_messages_and_a_late_command_no_successor() {
 
     let Change::Take(Take { messages, .. }) = log.planned(first, "a", 2) else { unreachable!() };
     assert_eq!(log.run(Command::Change(first, Change::Take(Take { messages, ..take }))), taken);
-    assert_eq!(log.open("workers", Rules::default()), Err(Refusal::Exists));
+    assert_eq!(log.open("workers", Rules::default()), Err(StreamRefusal::Exists));
 
     log.change(first, Change::Close).unwrap();
     let second = log.open("workers", Rules::default()).unwrap();
     assert_eq!(second.number, first.number);
-    assert_eq!(log.change(first, Change::Close), Err(Refusal::NoCursor));
+    assert_eq!(log.change(first, Change::Close), Err(StreamRefusal::NoCursor));
     assert_eq!(log.view(second).unread, 5);
     log.assert_restores();
 }
@@ -284,7 +284,7 @@ fn a_full_cursor_takes_no_more_and_can_be_claimed_and_drained() {
 
     let refusal =
         [50_000, 1_000, 1].map(|count| std::iter::repeat_with(|| log.take(which, "a", count)).find_map(Result::err));
-    assert_eq!(refusal, [Some(Refusal::CursorFull); 3]);
+    assert_eq!(refusal, [Some(StreamRefusal::CursorFull); 3]);
     assert!(log.view(which).pending > 200_000);
     assert!(log.machine.cursor(0).unwrap().bytes() > limits::NAMED_CURSOR_BYTES_MAX / 2, "the queue shares the budget");
 
@@ -298,11 +298,11 @@ fn a_full_cursor_takes_no_more_and_can_be_claimed_and_drained() {
 fn names_and_the_number_of_cursors_are_bounded() {
     let mut log = Log::stream();
     let long = "n".repeat(limits::CURSOR_NAME_BYTES_MAX + 1);
-    assert_eq!(log.open(&long, Rules::default()), Err(Refusal::LongName));
+    assert_eq!(log.open(&long, Rules::default()), Err(StreamRefusal::LongName));
     let all: Vec<_> =
         (0..limits::NAMED_CURSORS_MAX).map(|n| log.open(&n.to_string(), Rules::default()).unwrap()).collect();
-    assert_eq!(log.open("one more", Rules::default()), Err(Refusal::TooManyCursors));
-    assert_eq!(log.take(all[0], &long, 1), Err(Refusal::LongName));
+    assert_eq!(log.open("one more", Rules::default()), Err(StreamRefusal::TooManyCursors));
+    assert_eq!(log.take(all[0], &long, 1), Err(StreamRefusal::LongName));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cursor, Delivered, Extent, Id, Owner, Position, Progress, Rules, Stream};
+use super::{Cursor, Delivered, Extent, Id, Owner, Position, Progress, Rules, StreamState};
 use crate::cursor::ackset::{AckSet, OffsetSet};
 use crate::named::is_default;
 use crate::planted::{self, Bug};
@@ -40,9 +40,10 @@ pub struct Usage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CursorView {
+pub struct NamedCursorView {
     pub name: String,
-    pub born: u64,
+    #[serde(rename = "born")]
+    pub generation: u64,
     pub rules: Rules,
     pub progress: Progress,
     /// Messages that are left to hand out.
@@ -95,7 +96,7 @@ pub struct Pending {
     pub deliveries: u64,
 }
 
-impl Stream {
+impl StreamState {
     pub(super) fn added(&self, extent: Extent) -> u64 {
         extent.next.saturating_add(self.head.map_or(0, |head| head.added_before)).max(0) as u64
     }
@@ -115,7 +116,7 @@ impl Stream {
     pub fn usage(&self, extent: Extent) -> Usage {
         Usage {
             view: self.view(extent),
-            version: self.keeping.version,
+            version: self.limits.version,
             bytes: self.sizes.total,
             keys: self.keys(extent),
             first_ms: None,
@@ -171,7 +172,7 @@ impl Cursor {
     }
 
     /// The number of unread messages below the offset `end`. Of very scattered ones it is an upper bound.
-    pub fn unread_before(&self, end: i64, stream: &Stream, extent: Extent) -> u64 {
+    pub fn unread_before(&self, end: i64, stream: &StreamState, extent: Extent) -> u64 {
         const RANGES_MAX: usize = 4_096;
         let mut ranges = self.unread(extent).take_while(|(from, _)| *from < end);
         let exact: u64 = ranges.by_ref().take(RANGES_MAX).map(|(from, to)| stream.count(from, to.min(end))).sum();
@@ -230,7 +231,7 @@ impl Cursor {
         })
     }
 
-    pub fn view(&self, stream: &Stream, extent: Extent) -> CursorView {
+    pub fn view(&self, stream: &StreamState, extent: Extent) -> NamedCursorView {
         let present = |(from, to): (i64, i64)| stream.present(from.max(extent.start), to);
         let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
         let first_unread = self.unread(extent).flat_map(present).next();
@@ -243,12 +244,12 @@ impl Cursor {
 
         let known = self.set.state().next;
         let passed = self.set.needed_in(0, extent.start) + (extent.start - known).max(0) as u64;
-        let passed = if stream.keeping.can_lose() { passed } else { 0 };
+        let passed = if stream.limits.can_lose() { passed } else { 0 };
         let counts = self.set.counts(0);
         let waiting = self.set.withheld(i64::MAX).filter(|offset| stream.has(*offset, extent)).count() as u64;
-        CursorView {
+        NamedCursorView {
             name: self.identity.name.clone(),
-            born: self.identity.born,
+            generation: self.identity.generation,
             rules: self.identity.rules.clone(),
             progress: Progress { lost: self.progress.lost + passed, ..self.progress },
             unread: self.unread(extent).map(count).sum(),

@@ -5,22 +5,22 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::GroupId;
 use node_core::access::Caller;
-use node_core::backup::{Indexes, NodeCut, Refusal};
+use node_core::backup::{BackupError, Indexes, NodeCut};
 use node_core::rooms::Rooms;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::problem::{InBody, InPath, Problem};
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
+impl From<BackupError> for Problem {
+    fn from(refusal: BackupError) -> Self {
         let status = match refusal {
-            Refusal::Access(refusal) => refusal.status(),
-            Refusal::Unknown => StatusCode::NOT_FOUND,
-            Refusal::TooMany => StatusCode::TOO_MANY_REQUESTS,
-            Refusal::Deleted => StatusCode::GONE,
-            Refusal::NotHeld => StatusCode::CONFLICT,
-            Refusal::TooSlow | Refusal::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            BackupError::Access(refusal) => refusal.status(),
+            BackupError::Unknown => StatusCode::NOT_FOUND,
+            BackupError::TooMany => StatusCode::TOO_MANY_REQUESTS,
+            BackupError::Deleted => StatusCode::GONE,
+            BackupError::NotHeld => StatusCode::CONFLICT,
+            BackupError::TooSlow | BackupError::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, refusal.to_string())
     }

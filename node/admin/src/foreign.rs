@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use node_core::rooms::Rooms;
 
-use super::management::Refusal;
+use super::management::ApiError;
 use super::problem::Problem;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
@@ -22,7 +22,7 @@ pub async fn refuse(State(rooms): State<Rooms>, request: Request, next: Next) ->
     let names = Names { is_loopback, hosts: &config.admin_hosts };
     match names.check(request.method(), request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
-        Err(why) if request.uri().path().starts_with("/api/") => Refusal::forbidden(why).into_response(),
+        Err(why) if request.uri().path().starts_with("/api/") => ApiError::forbidden(why).into_response(),
         Err(why) => Problem::new(StatusCode::FORBIDDEN, why).into_response(),
     }
 }

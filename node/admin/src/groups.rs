@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::{Caller, Delete, GroupId, Read};
+use node_core::access::{Caller, Delete, GroupName, Read};
 use node_core::base::Gathered;
 use node_core::config::units::Whence;
 use node_core::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
@@ -69,7 +69,7 @@ pub async fn rebalance(
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Rebalanced>, Problem> {
-    let group = rooms.access.authorize(&caller, Read, GroupId(&group))?;
+    let group = rooms.access.authorize(&caller, Read, GroupName(&group))?;
     Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
 }
 
@@ -102,7 +102,7 @@ pub async fn delete_group(
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<ShownGroup>, Problem> {
-    let group = rooms.access.authorize(&caller, Delete, GroupId(&group))?;
+    let group = rooms.access.authorize(&caller, Delete, GroupName(&group))?;
     Ok(Json(rooms.groups.delete_group(group, trial.dry_run).await?.into()))
 }
 

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
-use node_core::access::{Access, Act, Caller, Known, Need, Principal, Refusal};
+use node_core::access::{Access, AccessError, AccessKind, Caller, PasswordSource, Principal, RequiredAccess};
 
 use super::budget::{self, Budget};
 use super::listener::Peer;
@@ -23,7 +23,7 @@ pub struct Guard {
     access: Access,
     budget: Arc<Budget>,
     /// `None` where anybody may ask, or the handler decides.
-    need: Option<Need>,
+    need: Option<RequiredAccess>,
 }
 
 impl Guard {
@@ -32,7 +32,7 @@ impl Guard {
     }
 
     #[must_use]
-    pub fn needing(&self, need: Need) -> Self {
+    pub fn needing(&self, need: RequiredAccess) -> Self {
         Self { need: Some(need), ..self.clone() }
     }
 }
@@ -46,11 +46,11 @@ pub async fn pass(
     let is_api = request.uri().path().starts_with("/api/");
     let admitted = match peer.caller() {
         Some(stranger) => Box::pin(guard.admit(stranger, credentials(request.headers()), is_api)).await,
-        None => Err(Refusal::Unsure),
+        None => Err(AccessError::Unsure),
     };
     let caller = match admitted {
         Ok(caller) => caller,
-        Err(refusal) if is_api => return with_challenge(management::Refusal::from(refusal).into_response()),
+        Err(refusal) if is_api => return with_challenge(management::ApiError::from(refusal).into_response()),
         Err(refusal) => return with_challenge(Problem::from(refusal).into_response()),
     };
 
@@ -58,14 +58,14 @@ pub async fn pass(
     request.extensions_mut().insert(caller.clone());
     let response = budget::take_turn(&guard.budget, &peer, request, next).await;
     // A change of security is recorded where it is made.
-    if guard.need.is_some_and(|need| need.act == Act::Change && !need.is_security) {
+    if guard.need.is_some_and(|need| need.act == AccessKind::Change && !need.is_security) {
         guard.access.note_change(&caller, format!("{action}: {}", response.status().as_u16()));
     }
     with_challenge(response).map(|body| guard.until_revoked(caller, body))
 }
 
 impl Guard {
-    async fn admit(&self, stranger: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Caller, Refusal> {
+    async fn admit(&self, stranger: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Caller, AccessError> {
         let access = &self.access;
         let has_token = matches!(&given, Some(Credentials::Token(token)) if access.is_token(token.as_bytes()));
         let caller = stranger.as_principal(if has_token { Principal::Owner } else { Principal::Anonymous });
@@ -74,12 +74,12 @@ impl Guard {
             return Ok(caller);
         }
 
-        if self.need.is_some_and(|need| need.act != Act::Look) {
+        if self.need.is_some_and(|need| need.act != AccessKind::Look) {
             access.await_membership().await?;
         }
         let caller = caller.as_principal(self.identify(&caller, given, is_api).await?);
         if is_api && caller.principal == Principal::Anonymous {
-            return Err(access.refuse(&caller, Refusal::LoginRequired));
+            return Err(access.refuse(&caller, AccessError::LoginRequired));
         }
         if let Some(need) = self.need {
             access.require(&caller, need).await?;
@@ -88,13 +88,18 @@ impl Guard {
     }
 
     /// Where no login is needed, wrong credentials count as none, since proxies hand on their own.
-    async fn identify(&self, caller: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Principal, Refusal> {
+    async fn identify(
+        &self,
+        caller: &Caller,
+        given: Option<Credentials>,
+        is_api: bool,
+    ) -> Result<Principal, AccessError> {
         let access = &self.access;
         let needs_login =
             is_api || access.switches().requires_login() || self.need.is_some_and(|need| need.is_security);
         match given {
             Some(Credentials::Password { name, password }) if needs_login || access.principal(&name).is_some() => {
-                let known = if is_api { Known::AlsoConfigured } else { Known::Users };
+                let known = if is_api { PasswordSource::AlsoConfigured } else { PasswordSource::Users };
                 let login = access.log_in(caller, name.as_bytes(), password.as_bytes(), known).await;
                 if needs_login { login } else { Ok(login.unwrap_or(Principal::Anonymous)) }
             }
@@ -110,7 +115,7 @@ impl Guard {
         }
         let revoked = async move {
             let _visit = self.access.visit(&caller);
-            self.access.revoked(|| self.access.allows(&caller, self.need.unwrap_or(Need::VIEW))).await
+            self.access.revoked(|| self.access.allows(&caller, self.need.unwrap_or(RequiredAccess::VIEW))).await
         };
         Body::from_stream(body.into_data_stream().take_until(revoked))
     }

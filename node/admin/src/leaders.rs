@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::{GroupId, NodeId, PartitionIndex};
 use node_core::access::Caller;
 use node_core::base::PartitionRef;
-use node_core::cluster::{Quorum, Unmoved};
+use node_core::cluster::{Quorum, TransferError};
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -34,7 +34,7 @@ pub async fn transfer(
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
-    let topic = rooms.image().topic(&topic).map(|topic| topic.id).ok_or(Unmoved::UnknownPartition)?;
+    let topic = rooms.image().topic(&topic).map(|topic| topic.id).ok_or(TransferError::UnknownPartition)?;
     let partition = PartitionRef { topic, index: PartitionIndex(partition) };
     led_by(rooms.cluster.operated_by(&caller)?.transfer(partition, to.node).await)
 }
@@ -55,9 +55,9 @@ pub async fn transfer_controller(
 }
 
 /// A transfer to the current leader succeeds.
-fn led_by(moved: Result<NodeId, Unmoved>) -> Result<Json<LedBy>, Problem> {
+fn led_by(moved: Result<NodeId, TransferError>) -> Result<Json<LedBy>, Problem> {
     match moved {
-        Ok(node) | Err(Unmoved::NotNeeded(node)) => Ok(Json(LedBy { node })),
+        Ok(node) | Err(TransferError::NotNeeded(node)) => Ok(Json(LedBy { node })),
         Err(unmoved) => Err(unmoved.into()),
     }
 }

@@ -29,26 +29,26 @@ use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
 use model::controller::security::Role;
-use node_core::access::{Act, Need};
+use node_core::access::{AccessKind, RequiredAccess};
 use node_core::rooms::Rooms;
 
-pub use refusal::Refusal;
+pub use refusal::ApiError;
 
 /// Bytes of a request: the largest message in base64, or 100,000 bindings with indentation.
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, Need) -> Router<Rooms>) -> Router<Rooms> {
+pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, RequiredAccess) -> Router<Rooms>) -> Router<Rooms> {
     let imports = Extension(Arc::new(import::Imports::default()));
     let groups = [
-        (Need::new(Role::Management, Act::Look), topology_routes().merge(monitoring_routes())),
-        (Need::new(Role::Management, Act::Use), message_routes()),
-        (Need::new(Role::Management, Act::Change), declaring_routes()),
-        (Need::new(Role::Policymaker, Act::Change), policy_routes()),
-        (Need::new(Role::Operator, Act::Look), export_routes().route_layer(imports.clone())),
-        (Need::OPERATE, operating_routes().route_layer(imports)),
-        (Need::SEE_SECURITY, security_routes()),
-        (Need::ADMINISTER, administering_routes()),
+        (RequiredAccess::new(Role::Management, AccessKind::Look), topology_routes().merge(monitoring_routes())),
+        (RequiredAccess::new(Role::Management, AccessKind::Use), message_routes()),
+        (RequiredAccess::new(Role::Management, AccessKind::Change), declaring_routes()),
+        (RequiredAccess::new(Role::Policymaker, AccessKind::Change), policy_routes()),
+        (RequiredAccess::new(Role::Operator, AccessKind::Look), export_routes().route_layer(imports.clone())),
+        (RequiredAccess::OPERATE, operating_routes().route_layer(imports)),
+        (RequiredAccess::SEE_SECURITY, security_routes()),
+        (RequiredAccess::ADMINISTER, administering_routes()),
     ];
 
     let mut all = Router::new();

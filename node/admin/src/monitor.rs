@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::monitor::{Backlog, Finding, Point, Severity, Span, Subject};
+use node_core::monitor::{Backlog, ChartTarget, Finding, Point, Severity, Span};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -74,11 +74,11 @@ pub async fn history(
     InQuery(which): InQuery<WhichHistory>,
 ) -> Result<Json<HistoryReport>, Problem> {
     let subject = match (which.topic, which.group, which.queue) {
-        (None, None, None) => Subject::Cluster,
-        (Some(topic), None, None) => Subject::of_topic(&rooms.image(), topics::find(&rooms, &topic)?.id),
-        (None, Some(group), None) => Subject::Group(groups::find(&rooms, &group).await?.group),
+        (None, None, None) => ChartTarget::Cluster,
+        (Some(topic), None, None) => ChartTarget::of_topic(&rooms.image(), topics::find(&rooms, &topic)?.id),
+        (None, Some(group), None) => ChartTarget::Group(groups::find(&rooms, &group).await?.group),
         (None, None, Some(queue)) => {
-            Subject::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
+            ChartTarget::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
         }
         _ => return Err(Problem::bad_request("a history has one subject: give only one of topic, group and queue")),
     };

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::access::{AlterConfigs, Caller, Delete, Describe, Read};
 use node_core::cursors::{
-    Address, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
+    CursorAddress, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
 };
 use node_core::rooms::Rooms;
 use serde::Deserialize;
@@ -103,9 +103,9 @@ pub struct CursorRedrive {
 }
 
 impl Names {
-    fn at<'a>(&'a self, log: &'a WhichLog) -> Address<'a> {
+    fn at<'a>(&'a self, log: &'a WhichLog) -> CursorAddress<'a> {
         let vhost = log.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
-        Address { vhost, stream: &self.stream, partition: log.partition, name: &self.cursor }
+        CursorAddress { vhost, stream: &self.stream, partition: log.partition, name: &self.cursor }
     }
 }
 

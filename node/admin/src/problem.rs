@@ -13,7 +13,7 @@ use model::balance::Risk;
 use model::controller::{self, Code, TopologyError};
 use node_core::access;
 use node_core::base::{self, AskError};
-use node_core::cluster::{NotBegun, NotSecured, NotSet, Unmoved};
+use node_core::cluster::{NotBegun, NotSecured, NotSet, TransferError};
 use node_core::groups::NotRebalanced;
 use node_core::queues::TopologyFailure;
 use serde::de::DeserializeOwned;
@@ -91,14 +91,15 @@ impl IntoResponse for Problem {
     }
 }
 
-impl From<Unmoved> for Problem {
-    fn from(unmoved: Unmoved) -> Self {
+impl From<TransferError> for Problem {
+    fn from(unmoved: TransferError) -> Self {
         let status = match &unmoved {
-            Unmoved::UnknownPartition => StatusCode::NOT_FOUND,
-            Unmoved::NotNeeded(_) | Unmoved::Ineligible { .. } => StatusCode::CONFLICT,
-            Unmoved::Leaderless | Unmoved::Leader(_) | Unmoved::OtherElected(_) | Unmoved::NoneElected => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            TransferError::UnknownPartition => StatusCode::NOT_FOUND,
+            TransferError::NotNeeded(_) | TransferError::Ineligible { .. } => StatusCode::CONFLICT,
+            TransferError::Leaderless
+            | TransferError::Leader(_)
+            | TransferError::OtherElected(_)
+            | TransferError::NoneElected => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, unmoved.to_string())
     }
@@ -175,8 +176,8 @@ impl From<controller::Error> for Problem {
     }
 }
 
-impl From<access::Refusal> for Problem {
-    fn from(refusal: access::Refusal) -> Self {
+impl From<access::AccessError> for Problem {
+    fn from(refusal: access::AccessError) -> Self {
         Self::new(refusal.status(), refusal.to_string())
     }
 }

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::GroupId;
 use node_core::access::{Caller, Read};
 use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{Filter, LogState, RecordView, ReplicaState, Search, SearchError, Tail};
+use node_core::log::{LogState, RecordFilter, RecordView, ReplicaState, Search, SearchError, Tail};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -166,7 +166,7 @@ pub async fn search_records(
 ) -> Result<Json<FoundRecords>, Problem> {
     let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
     let from = position(&rooms, wanted.from.as_deref(), SeekTo::Start)?;
-    let filter = Filter { key: wanted.key, header: wanted.header, value: wanted.value };
+    let filter = RecordFilter { key: wanted.key, header: wanted.header, value: wanted.value };
     let mut search = Search::new(topic, wanted.partition, from, filter, &wanted.resume)?;
 
     let limit = wanted.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);

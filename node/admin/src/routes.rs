@@ -6,7 +6,7 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::get;
 use axum::{Json, Router};
 use model::controller::security::Role;
-use node_core::access::{Act, Need};
+use node_core::access::{AccessKind, RequiredAccess};
 use node_core::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -38,7 +38,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     let mut documented = probes().merge(public().route_layer(for_anybody.clone()));
     let metrics = Group::new().routes(routes!(status::metrics));
     let is_public = rooms.access.settings().has_public_metrics;
-    documented = documented.merge(if is_public { metrics } else { metrics.route_layer(behind(Need::VIEW)) });
+    documented = documented.merge(if is_public { metrics } else { metrics.route_layer(behind(RequiredAccess::VIEW)) });
     for (need, group) in groups() {
         documented = documented.merge(group.route_layer(behind(need)));
     }
@@ -48,7 +48,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
 
     pages
         .merge(console.route_layer(for_anybody))
-        .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(Need::VIEW)))
+        .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(RequiredAccess::VIEW)))
         .merge(management::routes(&rooms, |group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
@@ -60,16 +60,16 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
         .with_state(rooms)
 }
 
-fn groups() -> [(Need, Group); 8] {
+fn groups() -> [(RequiredAccess, Group); 8] {
     [
-        (Need::VIEW, viewing()),
-        (Need::READ_MESSAGES, reading_messages()),
-        (Need::SEND_MESSAGES, sending_messages()),
-        (Need::OPERATE, operating()),
-        (Need::new(Role::Admin, Act::Change), Group::new().routes(routes!(backups::pause))),
-        (Need::new(Role::Admin, Act::Use), backing_up()),
-        (Need::SEE_SECURITY, seeing_security()),
-        (Need::ADMINISTER, administering()),
+        (RequiredAccess::VIEW, viewing()),
+        (RequiredAccess::READ_MESSAGES, reading_messages()),
+        (RequiredAccess::SEND_MESSAGES, sending_messages()),
+        (RequiredAccess::OPERATE, operating()),
+        (RequiredAccess::new(Role::Admin, AccessKind::Change), Group::new().routes(routes!(backups::pause))),
+        (RequiredAccess::new(Role::Admin, AccessKind::Use), backing_up()),
+        (RequiredAccess::SEE_SECURITY, seeing_security()),
+        (RequiredAccess::ADMINISTER, administering()),
     ]
 }
 

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::NodeId;
 use model::controller::security::Authorization;
 use node_core::access::Caller;
-use node_core::cluster::{Switch, Throw};
+use node_core::cluster::{SecuritySwitch, SwitchChange};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -109,7 +109,7 @@ pub async fn require_tls(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, Switch::Tls, wanted.throw()).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await? }))
 }
 
 /// Sets whether clients need a login
@@ -121,16 +121,16 @@ pub async fn require_login(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, Switch::Login, wanted.throw()).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, SecuritySwitch::Login, wanted.throw()).await? }))
 }
 
 impl Requirement {
-    fn throw(&self) -> Throw {
+    fn throw(&self) -> SwitchChange {
         match self {
-            Self { dry_run: true, .. } => Throw::Try,
-            Self { required: false, .. } => Throw::Off,
-            Self { force: true, .. } => Throw::Forced,
-            _ => Throw::On,
+            Self { dry_run: true, .. } => SwitchChange::Try,
+            Self { required: false, .. } => SwitchChange::Off,
+            Self { force: true, .. } => SwitchChange::Forced,
+            _ => SwitchChange::On,
         }
     }
 }

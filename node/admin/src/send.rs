@@ -12,7 +12,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use node_core::access::{Caller, Write};
 use node_core::base::message::properties;
 use node_core::log::{NewRecord, ProduceError};
-use node_core::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
+use node_core::queues::publication::{InvalidMessage, NotConfirmed, PublishOutcome, PublishRequest};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -156,7 +156,7 @@ pub async fn publish(
     let is_routed = if message.dry_run {
         routing.unroutable().is_none()
     } else {
-        matches!(routing.send().await?, Published::Routed)
+        matches!(routing.send().await?, PublishOutcome::Routed)
     };
     if !is_routed {
         return Err(Problem::conflict("no queue would get this message; check the routing key and the bindings"));
@@ -176,12 +176,12 @@ impl From<ProduceError> for Problem {
     }
 }
 
-impl From<Unpublishable> for Problem {
-    fn from(error: Unpublishable) -> Self {
+impl From<InvalidMessage> for Problem {
+    fn from(error: InvalidMessage) -> Self {
         let status = match error {
-            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
-            Unpublishable::NoExchange(..) => StatusCode::NOT_FOUND,
-            Unpublishable::InternalExchange(..) | Unpublishable::UserId { .. } => StatusCode::FORBIDDEN,
+            InvalidMessage::Forbidden(forbidden) => return forbidden.into(),
+            InvalidMessage::NoExchange(..) => StatusCode::NOT_FOUND,
+            InvalidMessage::InternalExchange(..) | InvalidMessage::UserId { .. } => StatusCode::FORBIDDEN,
             _ => StatusCode::UNPROCESSABLE_ENTITY,
         };
         Self::new(status, error.to_string())

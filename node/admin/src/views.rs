@@ -5,8 +5,8 @@ use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
 use model::controller::Topic;
 use model::controller::operations::MoveState;
-use node_core::cluster::{Difference, NodeReport, Taken};
-use node_core::monitor::Kind;
+use node_core::cluster::{Difference, DrainPlan, NodeReport};
+use node_core::monitor::FindingKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -60,7 +60,7 @@ pub struct FindingView {
 
 impl From<&Finding> for FindingView {
     fn from(finding: &Finding) -> Self {
-        let Kind { name, severity } = finding.kind();
+        let FindingKind { name, severity } = finding.kind();
         Self { kind: name.to_owned(), severity, node: finding.node(), what: finding.what(), advice: finding.advice() }
     }
 }
@@ -251,8 +251,8 @@ pub struct Leaving {
     pub costs: Vec<String>,
 }
 
-impl From<Taken> for Leaving {
-    fn from(Taken { operation, moves, costs }: Taken) -> Self {
+impl From<DrainPlan> for Leaving {
+    fn from(DrainPlan { operation, moves, costs }: DrainPlan) -> Self {
         Self { operation, moves: moves.iter().map(MoveView::planned).collect(), costs }
     }
 }

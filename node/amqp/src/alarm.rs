@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use node_core::cluster::Registered;
+use node_core::cluster::RegisteredConnection;
 use tokio::sync::watch;
 use wire::amqp::method::{Method, basic, connection};
 use wire::amqp::{Frame, Kind, ShortStr};
@@ -29,7 +29,7 @@ impl<'a> Alarm<'a> {
     }
 
     /// Notes the connection's first publish, and then reports a disk alarm if one is active.
-    pub fn see(&self, frame: &Frame, registered: &Registered) {
+    pub fn see(&self, frame: &Frame, registered: &RegisteredConnection) {
         let is_publish = || frame.kind == Kind::Method && Method::id_of(&frame.payload) == Some(PUBLISH);
         if !self.publishes.load(Relaxed) && is_publish() {
             self.publishes.store(true, Relaxed);

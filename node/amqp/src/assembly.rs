@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_core::listening::{Allowance, Held};
+use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::queues::publication::BODY_BYTES_MAX;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ const BODY_BYTES_PER_SECOND: u64 = 64 << 10;
 
 /// A connection's part of the budget.
 pub struct Memory {
-    allowance: Allowance,
+    allowance: ConnectionBudget,
     disks_low: watch::Receiver<bool>,
     /// The bodies that have begun and not ended.
     bodies: usize,
@@ -28,13 +28,13 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn new(allowance: Allowance, disks_low: watch::Receiver<bool>) -> Self {
+    pub fn new(allowance: ConnectionBudget, disks_low: watch::Receiver<bool>) -> Self {
         Self { allowance, disks_low, bodies: 0, transacts: false }
     }
 
     /// Waits for room for a message. The connection reads nothing meanwhile, so with an unfinished body or transaction
     /// it may be waiting for itself: only then, and outside of a disk alarm, is the wait limited.
-    async fn take(&mut self, bytes: usize) -> Result<Held> {
+    async fn take(&mut self, bytes: usize) -> Result<RequestPermit> {
         if self.bodies == 0 && !self.transacts {
             return Ok(self.allowance.frame(bytes).await);
         }
@@ -67,7 +67,7 @@ pub struct Content {
     /// Empty above `BODY_BYTES_MAX`.
     pub body: Bytes,
     /// Its share of the budget.
-    pub held: Held,
+    pub held: RequestPermit,
 }
 
 /// The frames of an incomplete command.
@@ -84,7 +84,7 @@ pub enum Assembly {
 pub struct Body {
     method: Method,
     header: ContentHeader,
-    held: Held,
+    held: RequestPermit,
     /// The body, if it came in one frame.
     whole: Bytes,
     /// The body of several frames, copied: separate parts would take more memory than their length.

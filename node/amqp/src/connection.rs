@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use model::controller::security::Resource;
 use node_core::access::{Caller, Read};
-use node_core::cluster::{Connected, Registered};
+use node_core::cluster::{ClientInfo, RegisteredConnection};
 use node_core::seams::{Stop, Stream};
 use tokio::io::{AsyncRead, ReadHalf};
 use tokio::sync::mpsc;
@@ -122,7 +122,7 @@ async fn live(
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
     let user = caller.principal.name().to_owned();
-    let connected = Connected { peer: caller.address, local, user, vhost: vhost.clone(), client };
+    let connected = ClientInfo { peer: caller.address, local, user, vhost: vhost.clone(), client };
     let connection = Connection {
         session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, full_notified)),
         registered: shared.rooms.cluster.register_connection(connected),
@@ -150,7 +150,7 @@ struct Slot {
 
 struct Connection<'a> {
     session: Arc<Session>,
-    registered: Registered,
+    registered: RegisteredConnection,
     input: &'a mut Input<ReadHalf<Stream>>,
     channels: BTreeMap<u16, Slot>,
     /// One task per channel. An error closes the connection.

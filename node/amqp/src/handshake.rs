@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::controller::security::Resource;
-use node_core::access::{Caller, Read, Refusal};
+use node_core::access::{AccessError, Caller, Read};
 use node_core::queues::RABBITMQ_VERSION;
 use tokio::io::AsyncRead;
 use wire::amqp::method::{Method, connection};
@@ -148,7 +148,7 @@ async fn log_in(shared: &Shared, caller: &Caller, start_ok: &connection::StartOk
     match Box::pin(login::log_in(&shared.rooms.access, caller, start_ok)).await {
         Ok(principal) => Ok(caller.as_principal(principal)),
         // Clients retry after this code. They take a refusal, or a silent close at this point, for final.
-        Err(unsure @ Refusal::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),
+        Err(unsure @ AccessError::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),
         Err(_) if is_capable(&start_ok.client_properties, "authentication_failure_close") => {
             let hint = if mechanism == "EXTERNAL" { " No certificate was shown, or it names no user." } else { "" };
             Err(failure!(AccessRefused, "Login was refused using authentication mechanism {mechanism}.{hint}").into())

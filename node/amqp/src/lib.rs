@@ -12,7 +12,7 @@ use node_core::DoorContext;
 use node_core::access::Access;
 use node_core::base::Base;
 use node_core::cluster::Cluster;
-use node_core::listening::{Budget, Listening};
+use node_core::listening::{Budget, ClientListener};
 use node_core::metrics::{ListenerLabel, Metrics};
 use node_core::queues::Queues;
 use node_core::seams::{Listener, Stop};
@@ -71,7 +71,7 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
     let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
-    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
     let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);

@@ -1,7 +1,7 @@
 //! The login of a connection: PLAIN (RFC 4616), AMQPLAIN (RabbitMQ's table) and EXTERNAL (the client's certificate).
 
 use bytes::Bytes;
-use node_core::access::{Access, Caller, Known, Principal, Refusal};
+use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
 use wire::amqp::method::connection::StartOk;
 use wire::amqp::{Table, Value};
 use wire::sasl::Plain;
@@ -14,7 +14,7 @@ pub fn mechanisms(access: &Access, caller: &Caller) -> &'static str {
 
 /// # Errors
 /// `WrongLogin`, also for an unknown mechanism or a malformed response; or `Unsure`.
-pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Result<Principal, Refusal> {
+pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Result<Principal, AccessError> {
     if caller.principal == Principal::Owner {
         return Ok(Principal::Owner);
     }
@@ -22,7 +22,7 @@ pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Res
         return access.log_in_by_certificate(caller).await;
     }
     match read(&start_ok.mechanism, &start_ok.response) {
-        Some((name, password)) => access.log_in(caller, &name, &password, Known::AlsoConfigured).await,
+        Some((name, password)) => access.log_in(caller, &name, &password, PasswordSource::AlsoConfigured).await,
         None => Err(access.refuse_login(caller).await),
     }
 }

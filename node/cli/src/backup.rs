@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use node_core::backup::{Error, Folder, Manifest};
+use node_core::backup::{BackupFolder, Error, Manifest};
 use tokio::time::sleep;
 
 use super::http::NotAllowed;
@@ -47,7 +47,7 @@ pub struct Options {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let folder = Folder::create(&options.folder)?;
+    let folder = BackupFolder::create(&options.folder)?;
     let mut manifest = take(&options, &folder).await?;
     let is_whole = manifest.left_out.is_empty();
     if !is_whole {
@@ -73,7 +73,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Fills the folder, and begins again with a new moment if the cluster can no longer show the first.
-async fn take(options: &Options, folder: &Folder) -> anyhow::Result<Manifest> {
+async fn take(options: &Options, folder: &BackupFolder) -> anyhow::Result<Manifest> {
     let incomplete = || format!("{} is incomplete; delete it and try again", options.folder.display());
     let mut attempt = 1;
     loop {

@@ -29,7 +29,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use crate::client::{Backoff, Client, Error, PATIENCE};
+use crate::client::{Backoff, COMMAND_TIMEOUT, Client, Error};
 use crate::client_of;
 use crate::{Bootstrap, Output, output};
 use cluster::Target;
@@ -148,7 +148,7 @@ async fn create(client: &Client, load: &Load) -> anyhow::Result<Vec<Topic>> {
 
 /// The partitions of a topic that was just created, which a broker may not know yet.
 async fn settled(client: &Client, name: &str) -> anyhow::Result<Vec<i32>> {
-    let mut backoff = Backoff::new(PATIENCE);
+    let mut backoff = Backoff::new(COMMAND_TIMEOUT);
     loop {
         match client.partitions(name, false).await {
             Ok(partitions) => return Ok(partitions),

@@ -31,9 +31,9 @@ pub use member::Member;
 pub use producer::Producer;
 
 /// How long a command tries before it gives up.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(200));
+const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(200));
 
 /// A client of one cluster; cheap to clone.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ pub struct Backoff {
 impl Backoff {
     /// Starts the clock.
     pub fn new(total: Duration) -> Self {
-        Self { until: Instant::now() + total, pauses: PAUSES }
+        Self { until: Instant::now() + total, pauses: BACKOFF }
     }
 
     /// Waits before the next attempt; gives `error` back once the time is over.
@@ -208,7 +208,7 @@ impl Client {
         request: &R,
         error_of: impl Fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             let outcome = match self.any().await {
                 Ok(link) => link.call(request).await,
@@ -228,7 +228,7 @@ impl Client {
 
     /// Partition numbers of a topic whose partitions all have a leader. Waits for a topic that is being created.
     pub async fn partitions(&self, topic: &str, create: bool) -> Result<Vec<i32>, Error> {
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             let outcome = self.metadata(Some(&[topic]), create).await.and_then(|response| partitions_of(&response));
             match outcome {

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use model::{GroupId, NodeId, limits};
-use node_core::backup::{Expired, Folder, Manifest, NewCluster, Shape};
+use node_core::backup::{BackupFolder, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
 use node_core::cluster::random_topic_id;
 use node_core::config::Storage;
 use node_core::seams::files::Files;
@@ -91,7 +91,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if let Some(into) = options.into.filter(|_| !options.dry_run) {
         let folders: Vec<PathBuf> = wanted.iter().map(|node| into.join(format!("node-{node}"))).collect();
         for folder in &folders {
-            Folder::check_empty(folder)?;
+            BackupFolder::check_empty(folder)?;
         }
         Files::raise();
         // The store makes files of its own, and all hold messages.
@@ -101,7 +101,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             write(&cluster, node, folder).await.with_context(|| format!("{} was not written", folder.display()))?;
             lines.push(("data folder", folder.display().to_string()));
         }
-        Folder(into).sync()?;
+        BackupFolder(into).sync()?;
         report["cluster_id"] = json!(cluster_id);
         report["folders"] = folders.iter().map(|folder| folder.display().to_string()).collect();
     }
@@ -113,9 +113,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Says what the new cluster deletes by itself until `soon_ms`, and how to keep it.
-fn warnings(cluster: &NewCluster, expired: &[Expired], soon_ms: i64) -> Vec<String> {
+fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> Vec<String> {
     let mut warnings = Vec::new();
-    for Expired { topic, retention_ms, records, has_queue } in expired {
+    for ExpiredRecords { topic, retention_ms, records, has_queue } in expired {
         let records = output::counted(*records, "record");
         let spared = if *has_queue { ", but no message that its queue has not settled" } else { "" };
         warnings.push(format!("topic {topic} (retention.ms={retention_ms}) loses up to {records}{spared}"));
@@ -168,7 +168,7 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
 }
 
 fn plan(options: &Options) -> anyhow::Result<NewCluster> {
-    let folder = Folder(options.backup.clone());
+    let folder = BackupFolder(options.backup.clone());
     let manifest = folder.manifest()?;
     let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_topic_id().to_string());
     ensure!(
@@ -178,12 +178,13 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
     );
     ensure!(cluster_id != manifest.cluster_id, "{cluster_id} is the id of the copied cluster: choose a new one");
     verify(&folder, &manifest, |_| true)?;
-    let shape = Shape { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
+    let shape =
+        RestoreOptions { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
     Ok(NewCluster::plan(folder, manifest, shape)?)
 }
 
 /// Checks the files of the groups that are `wanted`.
-fn verify(folder: &Folder, manifest: &Manifest, wanted: impl Fn(GroupId) -> bool) -> anyhow::Result<()> {
+fn verify(folder: &BackupFolder, manifest: &Manifest, wanted: impl Fn(GroupId) -> bool) -> anyhow::Result<()> {
     let parts: Vec<_> = manifest.parts.iter().filter(|(group, _)| wanted(**group)).collect();
     let bar = terminal::bytes_bar("verifying", parts.iter().map(|(_, part)| part.bytes).sum())?;
     Ok(folder.verify(&parts, &|bytes| bar.inc(bytes))?)
@@ -194,7 +195,7 @@ async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Res
     let exists = folder.exists();
     let partial = if exists { folder.join("restore.partial") } else { folder.with_extension("partial") };
     ensure!(!partial.exists(), "{} is left from an interrupted restore: delete it", partial.display());
-    Folder::create(&partial)?;
+    BackupFolder::create(&partial)?;
 
     let bar = terminal::bytes_bar(&format!("node {node}"), cluster.bytes_of(node))?;
     let filled = cluster.fill(node, Rocks.open(&partial, &Storage::default())?, &|bytes| bar.inc(bytes)).await;
@@ -212,5 +213,5 @@ async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Res
     fs::remove_dir(partial)?;
     // Only its owner can close the folder; the store inside is closed either way.
     drop(fs::set_permissions(folder, Permissions::from_mode(0o700)));
-    Ok(Folder(folder.to_owned()).sync()?)
+    Ok(BackupFolder(folder.to_owned()).sync()?)
 }

@@ -6,13 +6,13 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
-use node_core::access::{Forbidden, Refusal};
+use node_core::access::{AccessError, Forbidden};
 use node_core::base::{self, AskError};
 use node_core::cluster::{NotBegun, NotSet};
 use node_core::cursors::CursorError;
 use node_core::groups::{NotChanged, NotRebalanced, NotReported};
 use node_core::log::{ProduceError, SearchError};
-use node_core::queues::publication::{NotConfirmed, Unpublishable};
+use node_core::queues::publication::{InvalidMessage, NotConfirmed};
 use node_core::queues::{ConsumeError, NotSought, TopologyFailure};
 
 const INVALID: StatusCode = StatusCode::BAD_REQUEST;
@@ -51,8 +51,8 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<AccessError> for Failure {
+    fn from(refusal: AccessError) -> Self {
         Self::new(refusal.status(), refusal)
     }
 }
@@ -219,12 +219,12 @@ impl From<NotSought> for Failure {
     }
 }
 
-impl From<Unpublishable> for Failure {
-    fn from(error: Unpublishable) -> Self {
+impl From<InvalidMessage> for Failure {
+    fn from(error: InvalidMessage) -> Self {
         let status = match error {
-            Unpublishable::Forbidden(forbidden) => return forbidden.into(),
-            Unpublishable::NoExchange(..) => MISSING,
-            Unpublishable::InternalExchange(..) => REFUSED,
+            InvalidMessage::Forbidden(forbidden) => return forbidden.into(),
+            InvalidMessage::NoExchange(..) => MISSING,
+            InvalidMessage::InternalExchange(..) => REFUSED,
             _ => INVALID,
         };
         Self::new(status, error)

@@ -23,7 +23,7 @@ use axum::extract::{self, State};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use node_core::access::{Need, Refusal};
+use node_core::access::{AccessError, RequiredAccess};
 use node_core::rooms::Rooms;
 
 use failure::Failure;
@@ -57,15 +57,15 @@ async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
 }
 
 /// What a request for `page` needs; nothing for an asset.
-fn need_of(page: &str) -> Option<Need> {
+fn need_of(page: &str) -> Option<RequiredAccess> {
     match (page, pages::find(page)) {
         _ if assets::find(page).is_some() => None,
-        ("status", _) => Some(Need::VIEW),
-        ("events", _) => Some(Need::READ_MESSAGES),
+        ("status", _) => Some(RequiredAccess::VIEW),
+        ("events", _) => Some(RequiredAccess::READ_MESSAGES),
         (_, Some(listed)) => Some(listed.need),
         // A plan shows data too, so an action needs its role from its first step.
-        _ if actions::find(page).is_some() => Some(Need::OPERATE),
-        _ => Some(Need::VIEW),
+        _ if actions::find(page).is_some() => Some(RequiredAccess::OPERATE),
+        _ => Some(RequiredAccess::VIEW),
     }
 }
 
@@ -77,7 +77,7 @@ async fn show(request: &Request) -> failure::Result<Page> {
 async fn respond(request: Request) -> Response {
     // A browser asks for name and password only when it is refused.
     if request.query.contains_key("login") && request.caller.principal.lacks_login() {
-        return Failure::from(Refusal::LoginRequired).into_response();
+        return Failure::from(AccessError::LoginRequired).into_response();
     }
     if let Some(asset) = assets::find(&request.page) {
         return asset;

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use model::exchange::{Binding, Destination};
-use node_core::monitor::{Point, Span, Subject};
-use node_core::queues::{CursorView, StateCounts};
+use node_core::monitor::{ChartTarget, Point, Span};
+use node_core::queues::{QueueCursorView, StateCounts};
 use sha2::{Digest, Sha256};
 
 use super::request::Request;
@@ -14,7 +14,7 @@ use super::widgets::badge;
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
 
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
-pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Markup {
+pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> Markup {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
     let series = request.rooms.monitor.history(subject, span).await;
     let is_last_partial = series.is_partial && request.rooms.monitor.lacks_leader();
@@ -51,7 +51,7 @@ pub async fn history(request: &Request, subject: Subject, waiting: &str) -> Mark
 }
 
 /// Each stretch of the log is a column, divided by the states of its messages.
-pub fn strip(request: &Request, cursor: &CursorView) -> Markup {
+pub fn strip(request: &Request, cursor: &QueueCursorView) -> Markup {
     let (Some(first), Some(last)) = (cursor.strip.first(), cursor.strip.last()) else {
         return html! { p.empty { "The log is empty." } };
     };

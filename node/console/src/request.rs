@@ -11,10 +11,10 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use model::NodeId;
 use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
-use node_core::access::{Action, Caller, Guarded, Need, Permit, Read, Refusal};
-use node_core::cluster::{ConnectionReport, ListenerKind, NodeReport, Operating};
+use node_core::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
+use node_core::cluster::{ClusterAdmin, ConnectionReport, ListenerKind, NodeReport};
 use node_core::config::units::Whence;
-use node_core::cursors::{Address, NamedCursor};
+use node_core::cursors::{CursorAddress, NamedCursor};
 use node_core::groups::ConsumerGroup;
 use node_core::log::Tail;
 use node_core::rooms::Rooms;
@@ -40,7 +40,11 @@ pub struct Request {
 
 impl Request {
     /// Every request passes here. A caller that lacks the page's role is refused before its body is read.
-    pub async fn read(rooms: Rooms, http: extract::Request, need_of: fn(&str) -> Option<Need>) -> Result<Self> {
+    pub async fn read(
+        rooms: Rooms,
+        http: extract::Request,
+        need_of: fn(&str) -> Option<RequiredAccess>,
+    ) -> Result<Self> {
         let page = http.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         // The name begins this page's relative links, where `js:` or a backslash would make another kind of address.
         if !page.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.')) {
@@ -48,7 +52,7 @@ impl Request {
         }
 
         let Query(query) = Query::try_from_uri(http.uri()).map_err(Failure::invalid)?;
-        let caller = http.extensions().get::<Caller>().cloned().ok_or(Refusal::Unsure)?;
+        let caller = http.extensions().get::<Caller>().cloned().ok_or(AccessError::Unsure)?;
         if let Some(need) = need_of(&page) {
             rooms.access.require(&caller, need).await?;
         }
@@ -69,7 +73,7 @@ impl Request {
         Ok(self.rooms.access.authorize(&self.caller, action, guarded)?)
     }
 
-    pub fn operating(&self) -> Result<Operating> {
+    pub fn operating(&self) -> Result<ClusterAdmin> {
         Ok(self.rooms.cluster.operated_by(&self.caller)?)
     }
 
@@ -190,7 +194,7 @@ impl Request {
     }
 
     pub fn cursor<A: Action>(&self, action: A) -> Result<Permit<A, NamedCursor>> {
-        let address = Address {
+        let address = CursorAddress {
             vhost: self.vhost(),
             stream: self.text("stream"),
             partition: self.number("partition")?,

@@ -5,17 +5,17 @@ mod audit;
 mod authorize;
 mod caller;
 mod certificate;
+mod decision_cache;
 mod expressions;
-mod lacks;
+mod insecure_clients;
 mod login;
+mod missing_rights;
 mod need;
 pub mod passwords;
 mod permit;
 mod remedy;
-mod remembered;
 mod rights;
 mod verdict;
-mod visitors;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -38,20 +38,20 @@ use crate::seams::tls;
 pub use authorize::Forbidden;
 pub use caller::{Caller, Principal};
 pub use expressions::check_expressions;
-pub use login::{Known, Scram};
-pub use need::{Act, Need};
+pub use insecure_clients::InsecureClientGuard;
+pub use login::{PasswordSource, ScramExchange};
+pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
 pub use remedy::remedies;
-pub use rights::{GroupId, has_topic_keys, on_topic_of};
-pub use verdict::Verdict;
-pub use visitors::Visit;
+pub use rights::{GroupName, has_topic_keys, on_topic_of};
+pub use verdict::AccessDecision;
 
 /// How long a client waits for a starting node to join its cluster; then it tries another node.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// Why a caller is turned away. The caller may read the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AccessError {
     #[error("the cluster requires TLS: give the client the CA that `flotilla tls ca` prints")]
     TlsRequired,
     #[error("a login is required: give the client the name and password of a user from `flotilla user add`")]
@@ -69,7 +69,7 @@ pub enum Refusal {
     Unsure,
 }
 
-impl Refusal {
+impl AccessError {
     /// The status of every page of the admin port, the console's too.
     pub fn status(self) -> StatusCode {
         match self {
@@ -94,9 +94,9 @@ struct Inner {
     node_token: Secret,
     certificate: certificate::Certificate,
     checker: passwords::Checker,
-    visitors: Arc<visitors::Visitors>,
+    insecure_clients: Arc<insecure_clients::InsecureClients>,
     expressions: expressions::Expressions,
-    lacks: lacks::Lacks,
+    missing_rights: missing_rights::MissingRights,
     audit: audit::Audit,
 }
 
@@ -121,9 +121,9 @@ impl Access {
             changes: watch::Sender::new(0),
             node_token: Secret::new(&passwords::generate()),
             checker: passwords::Checker::new(),
-            visitors: Arc::default(),
+            insecure_clients: Arc::default(),
             expressions: expressions::Expressions::default(),
-            lacks: lacks::Lacks::default(),
+            missing_rights: missing_rights::MissingRights::default(),
             audit: audit::Audit::default(),
         })))
     }
@@ -169,13 +169,13 @@ impl Access {
     ///
     /// # Errors
     /// `TlsRequired`, `LoginRequired` or `UserRemoved`.
-    pub fn admits(&self, caller: &Caller) -> Result<(), Refusal> {
+    pub fn admits(&self, caller: &Caller) -> Result<(), AccessError> {
         self.admits_transport(caller)?;
         match &caller.principal {
             Principal::Anonymous | Principal::Configured(_) if self.switches().requires_login() => {
-                Err(Refusal::LoginRequired)
+                Err(AccessError::LoginRequired)
             }
-            Principal::User { .. } if self.user(caller).is_none() => Err(Refusal::UserRemoved),
+            Principal::User { .. } if self.user(caller).is_none() => Err(AccessError::UserRemoved),
             _ => Ok(()),
         }
     }
@@ -184,8 +184,8 @@ impl Access {
     ///
     /// # Errors
     /// `TlsRequired`.
-    pub fn admits_transport(&self, caller: &Caller) -> Result<(), Refusal> {
-        if caller.lacks_tls() && self.switches().tls_required { Err(Refusal::TlsRequired) } else { Ok(()) }
+    pub fn admits_transport(&self, caller: &Caller) -> Result<(), AccessError> {
+        if caller.lacks_tls() && self.switches().tls_required { Err(AccessError::TlsRequired) } else { Ok(()) }
     }
 
     /// Waits until a change of security makes `judge` refuse, and returns that refusal.
@@ -203,12 +203,12 @@ impl Access {
     ///
     /// # Errors
     /// `Unsure`.
-    pub async fn await_membership(&self) -> Result<(), Refusal> {
+    pub async fn await_membership(&self) -> Result<(), AccessError> {
         let mut membership = self.membership();
         let is_member = membership.wait_for(|now| *now == Membership::Member || planted::is(Bug::StartingNodeAdmits));
         match timeout(JOIN_GRACE, is_member).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(Refusal::Unsure),
+            _ => Err(AccessError::Unsure),
         }
     }
 
@@ -225,7 +225,7 @@ impl Access {
                 }
             }
             if security.switches.authorization == Authorization::Open {
-                self.0.lacks.clear();
+                self.0.missing_rights.clear();
             }
             self.peers.directory().require_secret(self.switches().requires_login());
             self.0.changes.send_if_modified(|last| std::mem::replace(last, security.changes) != security.changes);
@@ -255,9 +255,9 @@ impl Access {
             is_peer_port_locked: self.config().raft.is_locked(),
             is_peer_port_public: !self.config().listeners.peer.bind.ip().is_loopback(),
             has_certificate: self.tls_server().is_some(),
-            visitors: self.0.visitors.list(),
-            lacks: self.0.lacks.list(),
-            has_forgotten_lacks: self.0.lacks.has_forgotten(),
+            visitors: self.0.insecure_clients.list(),
+            lacks: self.0.missing_rights.list(),
+            has_forgotten_lacks: self.0.missing_rights.has_forgotten(),
         }
     }
 }

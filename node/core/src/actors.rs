@@ -36,7 +36,7 @@ pub const OPENINGS: usize = 256;
 pub struct Tree {
     root: ActorRef<root::Message>,
     router: Arc<Router>,
-    groups: raft::Groups,
+    groups: raft::RaftGroups,
     failover: AbortHandle,
     helpers: JoinSet<()>,
     /// Ends with the tree, after the Raft groups: nothing else starts the ticks of a resting one again.

@@ -6,7 +6,7 @@ mod folder;
 mod restore;
 mod source;
 
-pub use expired::Expired;
-pub use folder::{Error, Folder, LeftOut, Manifest, Part, PartWriter};
-pub use restore::{NewCluster, Shape};
-pub use source::{Backups, Indexes, NodeCut, Refusal, ReplicaCut};
+pub use expired::ExpiredRecords;
+pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
+pub use restore::{NewCluster, RestoreOptions};
+pub use source::{BackupError, Backups, Indexes, NodeCut, ReplicaCut};

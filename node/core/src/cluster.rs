@@ -42,14 +42,14 @@ pub use crate::peer::questions::{Channels, ConnectionReport, Member, NodeState, 
 pub use auto_create::{TokenBucket, random_topic_id};
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
-pub use connections::{Connected, Registered};
+pub use connections::{ClientInfo, RegisteredConnection};
 pub use digests::Difference;
 pub use features::{FeatureChange, FeatureReport};
-pub use leadership::Unmoved;
-pub use leaving::Taken;
+pub use leadership::TransferError;
+pub use leaving::DrainPlan;
 pub use operations::NotBegun;
 pub use rules::{Decision, MissingRight};
-pub use security::{NotSecured, Secured, Switch, Throw};
+pub use security::{NotSecured, Secured, SecuritySwitch, SwitchChange};
 pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
 pub use types::*;
 
@@ -58,7 +58,7 @@ pub use types::*;
 pub struct Cluster(Arc<Inner>);
 
 /// The cluster in the hands of a caller that may change its nodes, leaders and replicas.
-pub type Operating = Permit<Alter, Cluster>;
+pub type ClusterAdmin = Permit<Alter, Cluster>;
 
 struct Inner {
     base: Arc<Base>,
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// # Errors
     /// The caller may not alter the cluster.
-    pub fn operated_by(&self, caller: &Caller) -> Result<Operating, Forbidden> {
+    pub fn operated_by(&self, caller: &Caller) -> Result<ClusterAdmin, Forbidden> {
         self.access().authorize(caller, Alter, self.clone())
     }
 }

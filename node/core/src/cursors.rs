@@ -35,17 +35,18 @@ use crate::log::Log;
 
 pub use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState};
 pub use crate::peer::streams::{
-    Claim, Claimable, Delivery, Fit, Keep, Last, Leased, Mark, NotPulled, PendingQuery, Seen, Span, Start, Take, Trim,
+    ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, PendingQuery, PullError, RangeBound,
+    ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest, TrimStrategy,
 };
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
-pub use named::operate::{Address, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
+pub use named::operate::{CursorAddress, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
 pub use named::report::NamedCursorReport;
-pub use page::{Entry, Page};
-pub use queue::gateway::{Got, Subscription, require_cursor};
+pub use page::{Page, StreamEntry};
+pub use queue::gateway::{GetResult, Subscription, require_cursor};
 pub use queue::view::QueueConsumer;
 pub use reader::{HeaderFilter, ReaderSpec, ReaderStart};
-pub use stream::{NamedCursor, Stream};
+pub use stream::{NamedCursor, StreamHandle};
 pub use types::*;
 
 /// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.

@@ -25,7 +25,7 @@ use crate::router::LocalPartition;
 use crate::router::shard::GroupRequest;
 
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
-pub use crate::router::shard::{Beating, Denied, Joined, Joining, Synced};
+pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 
@@ -55,7 +55,7 @@ pub enum NotRebalanced {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReported {
     #[error(transparent)]
-    NoCoordinator(#[from] Denied),
+    NoCoordinator(#[from] CoordinatorError),
     #[error(transparent)]
     Coordinator(#[from] AskError),
 }
@@ -90,7 +90,7 @@ impl Groups {
     ///
     /// # Errors
     /// `Unavailable`: there are no shards yet, or the group's shard has no leader.
-    pub async fn coordinator(&self, group: &str) -> Result<NodeId, Denied> {
+    pub async fn coordinator(&self, group: &str) -> Result<NodeId, CoordinatorError> {
         let deadline = Instant::now() + COORDINATOR_TIMEOUT;
         if self.shard(group).is_none() {
             let _late = timeout(COORDINATOR_TIMEOUT, self.make_shards()).await;
@@ -107,7 +107,9 @@ impl Groups {
             let leader = self.shard(group).and_then(|shard| self.leader(shard).node);
             match leader.filter(serves) {
                 Some(leader) => return Ok(leader),
-                None if Instant::now() >= deadline || self.shard(group).is_none() => return Err(Denied::Unavailable),
+                None if Instant::now() >= deadline || self.shard(group).is_none() => {
+                    return Err(CoordinatorError::Unavailable);
+                }
                 None => sleep(CHECK_INTERVAL).await,
             }
         }
@@ -137,14 +139,14 @@ impl Groups {
         Some(image.topic_by_id(topic)?.partition(index)?.group)
     }
 
-    fn coordinated(&self, group: &str) -> Result<Arc<LocalPartition>, Denied> {
-        let shard = self.shard(group).ok_or(Denied::NotCoordinator)?;
-        self.router.local(shard).filter(|local| self.router.leads_on(local)).ok_or(Denied::NotCoordinator)
+    fn coordinated(&self, group: &str) -> Result<Arc<LocalPartition>, CoordinatorError> {
+        let shard = self.shard(group).ok_or(CoordinatorError::NotCoordinator)?;
+        self.router.local(shard).filter(|local| self.router.leads_on(local)).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// Like `coordinated`, but gives a new leader a moment to load: a client's first request follows FindCoordinator at
     /// once. Not for commits, which could overtake each other while they wait.
-    async fn loaded(&self, group: &str) -> Result<Arc<LocalPartition>, Denied> {
+    async fn loaded(&self, group: &str) -> Result<Arc<LocalPartition>, CoordinatorError> {
         let deadline = Instant::now() + LOAD_WAIT;
         loop {
             let local = self.coordinated(group)?;
@@ -158,50 +160,53 @@ impl Groups {
     /// JoinGroup: waits for the next generation.
     ///
     /// # Errors
-    /// See [`Denied`].
-    pub async fn join_group(&self, joining: Permit<Read, Joining>) -> Result<Joined, Denied> {
+    /// See [`CoordinatorError`].
+    pub async fn join_group(&self, joining: Permit<Read, JoinRequest>) -> Result<JoinResult, CoordinatorError> {
         let local = self.loaded(&joining.join.who.group).await?;
-        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Join(joining.into_inner(), reply_to)).await
     }
 
     /// SyncGroup: waits for the member's assignment. The group's leader supplies all assignments.
     ///
     /// # Errors
-    /// See [`Denied`].
-    pub async fn sync_group(&self, sync: Permit<Read, Sync>) -> Result<Synced, Denied> {
+    /// See [`CoordinatorError`].
+    pub async fn sync_group(&self, sync: Permit<Read, Sync>) -> Result<SyncResult, CoordinatorError> {
         let local = self.coordinated(&sync.who.group)?;
-        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Sync(sync.into_inner(), reply_to)).await
     }
 
     /// A heartbeat of the classic protocol.
     ///
     /// # Errors
-    /// See [`Denied`].
-    pub async fn group_heartbeat(&self, who: Permit<Read, Who>) -> Result<(), Denied> {
+    /// See [`CoordinatorError`].
+    pub async fn group_heartbeat(&self, who: Permit<Read, Who>) -> Result<(), CoordinatorError> {
         let local = self.coordinated(&who.group)?;
-        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Heartbeat(who.into_inner(), reply_to)).await
     }
 
     /// A heartbeat of the consumer protocol. Returns the member's id with the response.
     ///
     /// # Errors
-    /// See [`Denied`].
-    pub async fn consumer_heartbeat(&self, beating: Permit<Read, Beating>) -> Result<(String, Beaten), Denied> {
+    /// See [`CoordinatorError`].
+    pub async fn consumer_heartbeat(
+        &self,
+        beating: Permit<Read, GroupHeartbeat>,
+    ) -> Result<(String, Beaten), CoordinatorError> {
         let local = self.loaded(&beating.beat.who.group).await?;
-        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Beat(beating.into_inner(), reply_to)).await
     }
 
     /// Runs a command of a group and waits until it is committed.
     ///
     /// # Errors
-    /// See [`Denied`]. The group's own refusal is not an error: it is in the reply.
-    pub async fn group_command(&self, group: &str, command: Permit<Run, Command>) -> Result<Reply, Denied> {
+    /// See [`CoordinatorError`]. The group's own refusal is not an error: it is in the reply.
+    pub async fn group_command(&self, group: &str, command: Permit<Run, Command>) -> Result<Reply, CoordinatorError> {
         let local = self.coordinated(group)?;
-        let handle = local.shard().ok_or(Denied::NotCoordinator)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
         handle.request(|reply_to| GroupRequest::Run(command.into_inner(), reply_to)).await
     }
 
@@ -211,7 +216,7 @@ impl Groups {
     /// See [`NotRebalanced`].
     pub async fn rebalance_group(
         &self,
-        group: Permit<Read, access::GroupId<'_>>,
+        group: Permit<Read, access::GroupName<'_>>,
         dry_run: bool,
     ) -> Result<Rebalanced, NotRebalanced> {
         let group = group.0;
@@ -225,7 +230,11 @@ impl Groups {
     }
 
     /// Rebalances a group that is coordinated here. The inner error is the group's own refusal.
-    pub(crate) async fn rebalance_here(&self, group: &str, dry_run: bool) -> Result<Result<Rebalanced, Code>, Denied> {
+    pub(crate) async fn rebalance_here(
+        &self,
+        group: &str,
+        dry_run: bool,
+    ) -> Result<Result<Rebalanced, Code>, CoordinatorError> {
         let before = match self.read_group(group, |group| group.map(group_state)).await? {
             None => return Ok(Err(Code::GroupIdNotFound)),
             Some(before) if before.members == 0 => return Ok(Err(Code::UnknownMemberId)),
@@ -247,24 +256,31 @@ impl Groups {
     ///
     /// # Errors
     /// `NotCoordinator`, `Loading`.
-    pub async fn read_group<R>(&self, group: &str, read: impl FnOnce(Option<&Group>) -> R) -> Result<R, Denied> {
+    pub async fn read_group<R>(
+        &self,
+        group: &str,
+        read: impl FnOnce(Option<&Group>) -> R,
+    ) -> Result<R, CoordinatorError> {
         let local = self.coordinated(group)?;
         confirm(&local).await?;
-        local.raft().coordinator(|machine| read(machine.group(group))).ok_or(Denied::NotCoordinator)
+        local.raft().coordinator(|machine| read(machine.group(group))).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// The topics with committed offsets in a shard that this node leads.
-    pub(crate) async fn committed_topics_here(&self, shard: GroupId) -> Result<Vec<TopicId>, Denied> {
-        let local = self.router.local(shard).ok_or(Denied::NotCoordinator)?;
+    pub(crate) async fn committed_topics_here(&self, shard: GroupId) -> Result<Vec<TopicId>, CoordinatorError> {
+        let local = self.router.local(shard).ok_or(CoordinatorError::NotCoordinator)?;
         confirm(&local).await?;
-        local.raft().coordinator(|machine| Vec::from_iter(machine.topics())).ok_or(Denied::NotCoordinator)
+        local.raft().coordinator(|machine| Vec::from_iter(machine.topics())).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// Reads every shard that this node leads.
     ///
     /// # Errors
     /// `Loading` or `NotCoordinator`, if any shard fails.
-    pub async fn read_shards<R>(&self, mut read: impl FnMut(&CoordinatorMachine) -> R) -> Result<Vec<R>, Denied> {
+    pub async fn read_shards<R>(
+        &self,
+        mut read: impl FnMut(&CoordinatorMachine) -> R,
+    ) -> Result<Vec<R>, CoordinatorError> {
         let mut all = Vec::new();
         for local in self.router.locals() {
             if local.shard().is_none() || !local.role().is_leader {
@@ -277,14 +293,14 @@ impl Groups {
     }
 }
 
-impl Guarded for Joining {
+impl Guarded for JoinRequest {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         self.join.who.rights(operation, image)
     }
 }
 
 /// The response tells of the topics that a member names.
-impl Guarded for Beating {
+impl Guarded for GroupHeartbeat {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let mut rights = self.beat.who.rights(operation, image);
         rights.extend(self.names.iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
@@ -301,14 +317,14 @@ fn group_state(group: &Group) -> GroupState {
 }
 
 /// Has a quorum confirm that the replica leads and has applied all committed entries.
-async fn confirm(local: &LocalPartition) -> Result<(), Denied> {
+async fn confirm(local: &LocalPartition) -> Result<(), CoordinatorError> {
     if !local.raft().knows_end() {
-        return Err(Denied::Loading);
+        return Err(CoordinatorError::Loading);
     }
     match timeout(CONFIRM_TIMEOUT, local.raft().linearize()).await {
         Ok(Ok(_)) => Ok(()),
         // The quorum is slow, but this replica still leads. librdkafka retries an offset fetch only after this error.
-        _ if local.role().is_leader => Err(Denied::Loading),
-        _ => Err(Denied::NotCoordinator),
+        _ if local.role().is_leader => Err(CoordinatorError::Loading),
+        _ => Err(CoordinatorError::NotCoordinator),
     }
 }

@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
 
-pub use budget::{Allowance, Budget, Held, Taken, UNIT_BYTES};
+pub use budget::{Budget, ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use refusals::Refusals;
 pub use write_buffer::{EncodeTarget, FREE_BYTES, LINGER, WriteBuffer, WriteError, linger};
 
@@ -24,7 +24,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// One bound listener of a node.
-pub struct Listening {
+pub struct ClientListener {
     pub listener: Box<dyn Listener>,
     /// The protocol, for logs and metrics.
     pub label: ListenerLabel,
@@ -32,7 +32,7 @@ pub struct Listening {
     pub cluster: Cluster,
 }
 
-impl Listening {
+impl ClientListener {
     /// Runs `connection` for each client until `stop`, then lets the connections finish their requests.
     pub async fn serve<F>(self, stop: Stop, connection: impl Fn(Stream) -> F)
     where

@@ -28,9 +28,9 @@ use std::sync::Arc;
 
 use crate::base::Base;
 
-pub use crate::peer::tools::{Filter, LastDeath, LogState, RecordView, ReplicaState};
-pub use admission::{Admission, InvalidBatch};
-pub use browse::{Browsed, Towards};
+pub use crate::peer::tools::{LastDeath, LogState, RecordFilter, RecordView, ReplicaState};
+pub use admission::{BatchValidator, InvalidBatch};
+pub use browse::{BrowseDirection, Browsed};
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub use read::bytes_of;
 pub(crate) use read::{bounds, placed};

@@ -20,8 +20,8 @@ use crate::groups::Groups;
 use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
-pub use crate::peer::tools::{Point, Span, Subject};
-pub use finding::{Backlog, Finding, Kind, Severity};
+pub use crate::peer::tools::{ChartTarget, Point, Span};
+pub use finding::{Backlog, Finding, FindingKind, Severity};
 pub use lag::{Lag, lags_by_member};
 pub use survey::Survey;
 

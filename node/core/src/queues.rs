@@ -25,11 +25,11 @@ use crate::log::Log;
 use crate::throttle::Throttle;
 
 pub use crate::cursors::{
-    CREDIT_MAX, ConsumeError, ConsumerSpec, Deaths, Delivered, Events, Got, Message, MessagesLost, PEEK_MAX, PeekState,
-    PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
+    CREDIT_MAX, ConsumeError, ConsumerSpec, Deaths, Delivered, Events, GetResult, Message, MessagesLost, PEEK_MAX,
+    PeekState, PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
     Subscription,
 };
-pub use crate::peer::tools::{CursorView, MessageView, StateCounts, Stretch};
+pub use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};

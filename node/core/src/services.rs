@@ -12,7 +12,7 @@ use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use crate::peer::questions::{Answered, Question};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::subjects;
 use crate::peer::tools::{Request, Response};
 use crate::rooms::Rooms;
@@ -24,7 +24,7 @@ pub struct NodeServices {
     pub boot: u64,
     /// Receives the times that heartbeats report.
     pub clock: Arc<SharedClock>,
-    pub groups: raft::Groups,
+    pub groups: raft::RaftGroups,
     /// Where heartbeats are noted.
     pub router: Arc<Router>,
     /// Carries out forwarded commands.
@@ -39,16 +39,16 @@ impl Services for NodeServices {
         from: NodeId,
         group: GroupId,
         request: raft::Frame,
-    ) -> BoxFuture<'static, Result<raft::Frame, Refusal>> {
-        self.groups.handle(from, group, request).map(|done| done.map_err(Refusal::failed)).boxed()
+    ) -> BoxFuture<'static, Result<raft::Frame, RemoteError>> {
+        self.groups.handle(from, group, request).map(|done| done.map_err(RemoteError::failed)).boxed()
     }
 
-    fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
         let rooms = self.rooms.clone();
         async move { rooms.cluster.serve_control(command).await }.boxed()
     }
 
-    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, Refusal>> {
+    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
         let rooms = self.rooms.clone();
         async move { answer(&rooms, question).await }.boxed()
     }
@@ -59,7 +59,7 @@ impl Services for NodeServices {
         group: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
         self.rooms.queues.serve_queue(from, group, head, body)
     }
 
@@ -85,13 +85,13 @@ impl Services for NodeServices {
         &self,
         from: Hello,
         request: BootstrapRequest,
-    ) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
+    ) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>> {
         let bootstrap = self.bootstrap.clone();
-        async move { bootstrap.answer(from, request).await.map_err(Refusal::failed) }.boxed()
+        async move { bootstrap.answer(from, request).await.map_err(RemoteError::failed) }.boxed()
     }
 }
 
-async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> {
+async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
     let Rooms { cluster, groups, queues, .. } = rooms;
     Ok(match question {
         Question::HandOver { group, to } => {
@@ -115,13 +115,13 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await),
         Question::ConsumerGroup(id) => {
-            Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(Refusal::failed)?)
+            Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(RemoteError::failed)?)
         }
         Question::CommittedTopics(shard) => {
-            Answered::CommittedTopics(groups.committed_topics_here(shard).await.map_err(Refusal::failed)?)
+            Answered::CommittedTopics(groups.committed_topics_here(shard).await.map_err(RemoteError::failed)?)
         }
         Question::Rebalance { group, dry_run } => {
-            Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(Refusal::failed)?)
+            Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
         }
 
         Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
@@ -139,7 +139,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, Refusal> 
     })
 }
 
-async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refusal> {
+async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, RemoteError> {
     let Rooms { log, groups, queues, monitor, .. } = rooms;
     Ok(match request {
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
@@ -148,7 +148,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Refus
             Response::Value(log.value_here(group, offset, from, count).await?)
         }
         Request::Append(group, batch) => {
-            Response::Appended(log.append_here(group, batch).await.map_err(Refusal::failed)?)
+            Response::Appended(log.append_here(group, batch).await.map_err(RemoteError::failed)?)
         }
 
         Request::ResetGroup(group, offsets) => {

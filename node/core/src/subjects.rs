@@ -24,11 +24,13 @@ use crate::cursors::Cursors;
 use crate::peer::subjects::Interest;
 use crate::queues::Queues;
 
-pub use crate::peer::subjects::Source;
-pub use route::Heard;
-pub use search::{Found, Purge};
-pub use session::{Inbox, Listening, Published, Refused, Session, Subscription, is_requester};
-pub use store::{Stored, Storing};
+pub use crate::peer::subjects::PushConsumer;
+pub use route::RouteResult;
+pub use search::{Found, PurgeRequest};
+pub use session::{
+    BoundStream, PublishTargets, ReplyInbox, SubjectError, SubjectSession, SubjectSubscription, is_requester,
+};
+pub use store::{StoreOptions, Stored};
 pub use streams::StreamFailure;
 pub use table::Receiver;
 

@@ -1,6 +1,6 @@
 //! The outcome of a request: a response, or an error that closes the connection.
 use futures::future::BoxFuture;
-use node_core::access::Refusal;
+use node_core::access::AccessError;
 
 use super::response::Response;
 
@@ -21,7 +21,7 @@ pub enum Error {
     Refused(&'static str),
     /// The client may not be served.
     #[error(transparent)]
-    Access(#[from] Refusal),
+    Access(#[from] AccessError),
 }
 
 impl Error {
@@ -29,7 +29,7 @@ impl Error {
     pub fn is_final(&self) -> bool {
         match self {
             Self::Wire(_) | Self::Refused(_) => true,
-            Self::Access(refusal) => *refusal != Refusal::Unsure,
+            Self::Access(refusal) => *refusal != AccessError::Unsure,
             Self::Io(_) | Self::Slow { .. } => false,
         }
     }

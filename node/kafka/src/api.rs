@@ -11,7 +11,7 @@ use node_core::base::PartitionRef;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
-use super::errors::Refusal;
+use super::errors::KafkaError;
 
 mod acls;
 pub(super) mod alter_configs;
@@ -111,10 +111,10 @@ pub(super) fn node(id: NodeId) -> i32 {
 }
 
 /// Node ids of a manual assignment.
-fn nodes(ids: &[i32]) -> Result<Vec<NodeId>, Refusal> {
+fn nodes(ids: &[i32]) -> Result<Vec<NodeId>, KafkaError> {
     let node = |id: &i32| match u32::try_from(*id) {
         Ok(id) => Ok(NodeId(id)),
-        Err(_) => Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, format!("{id} is no broker id"))),
+        Err(_) => Err(KafkaError::new(ErrorCode::InvalidReplicaAssignment, format!("{id} is no broker id"))),
     };
     ids.iter().map(node).collect()
 }

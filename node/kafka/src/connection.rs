@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use node_core::listening::{Allowance, Held};
+use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::metrics::ApiLabel;
 use node_core::seams::{Stop, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
@@ -54,7 +54,7 @@ struct Job {
     read_at: Instant,
     stage: Stage,
     /// The request's share of the budget, until it is answered. A login takes none, or strangers could use it up.
-    _held: Option<Held>,
+    _held: Option<RequestPermit>,
 }
 
 enum Stage {
@@ -209,8 +209,8 @@ async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Logi
 async fn read_frame(
     reader: &mut BufReader<ReadHalf<Stream>>,
     shared: &Shared,
-    allowance: &Allowance,
-) -> Result<Option<(Bytes, Held)>, Error> {
+    allowance: &ConnectionBudget,
+) -> Result<Option<(Bytes, RequestPermit)>, Error> {
     let Some(head) = read_head(reader).await? else { return Ok(None) };
     let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
     let held = allowance.frame(bytes).await;

@@ -7,7 +7,7 @@ use wire::kafka::{BatchError, ErrorCode, Str, batch};
 
 /// The error that a client receives for a refused request or item.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct KafkaError {
     /// Kafka's code.
     pub(super) code: ErrorCode,
     /// The error message, for APIs that have a field for it.
@@ -16,7 +16,7 @@ pub(super) struct Refusal {
     pub(super) records: Vec<i32>,
 }
 
-impl Refusal {
+impl KafkaError {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()), records: Vec::new() }
     }
@@ -31,13 +31,13 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for KafkaError {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None, records: Vec::new() }
     }
 }
 
-impl From<InvalidBatch> for Refusal {
+impl From<InvalidBatch> for KafkaError {
     fn from(invalid: InvalidBatch) -> Self {
         let message = invalid.to_string();
         match invalid {
@@ -81,8 +81,8 @@ pub(super) enum Verb {
 }
 
 impl Verb {
-    pub(super) fn refusal(self, error: &Error) -> Refusal {
-        Refusal::new(self.code(error), error.to_string())
+    pub(super) fn refusal(self, error: &Error) -> KafkaError {
+        KafkaError::new(self.code(error), error.to_string())
     }
 
     /// The Kafka code of a broker error.
@@ -161,7 +161,7 @@ mod tests {
             (InvalidBatch::Untimely { now_ms: 0, records: vec![4] }, ErrorCode::InvalidTimestamp, vec![4]),
             (InvalidBatch::Keyless { records: vec![1, 3] }, ErrorCode::InvalidRecord, vec![1, 3]),
         ] {
-            let refusal = Refusal::from(invalid);
+            let refusal = KafkaError::from(invalid);
             assert_eq!((refusal.code, refusal.records), (code, records));
         }
     }

@@ -16,7 +16,7 @@ use node_core::base::Base;
 use node_core::cluster::{Cluster, ListenerKind, TokenBucket};
 use node_core::config::Limits;
 use node_core::groups::Groups;
-use node_core::listening::{Budget, Listening};
+use node_core::listening::{Budget, ClientListener};
 use node_core::log::Log;
 use node_core::metrics::{ListenerLabel, Metrics};
 use node_core::seams::{Listener, Stop, Stream};
@@ -70,7 +70,7 @@ pub fn door(context: DoorContext) -> Task {
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let shared = Arc::new(Shared::new(rooms.clone(), budget));
-    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster };
     let connection = |mut stream: Stream| {
         let client = Client::new(&shared.rooms, &mut stream);
         connection::serve(stream, shared.clone(), Arc::new(client), stop.clone())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Algorithm;
-use node_core::access::{Access, Caller, Known, Principal, Refusal, Scram, Visit};
+use node_core::access::{Access, AccessError, Caller, InsecureClientGuard, PasswordSource, Principal, ScramExchange};
 use tokio::time::Instant;
 use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use wire::kafka::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -44,7 +44,7 @@ struct Exchange {
     mechanism: Mechanism,
     /// After version 0 of the handshake, tokens come without a request around them.
     is_bare: bool,
-    scram: Option<Scram>,
+    scram: Option<ScramExchange>,
 }
 
 /// A login that succeeded.
@@ -64,7 +64,7 @@ pub(super) struct Login {
     requests: u32,
     failure: Option<&'static str>,
     /// Set from the first request that is no part of a login.
-    visit: Option<Visit>,
+    visit: Option<InsecureClientGuard>,
 }
 
 impl Login {
@@ -182,7 +182,7 @@ impl Login {
 
         match self.step(&request.auth_bytes).await {
             Ok(token) => response.auth_bytes = token,
-            Err(Error::Access(wrong @ Refusal::WrongLogin)) => {
+            Err(Error::Access(wrong @ AccessError::WrongLogin)) => {
                 self.failure = fail(ErrorCode::SaslAuthenticationFailed, format!("Authentication failed: {wrong}"));
             }
             Err(Error::Refused(why)) => self.failure = fail(ErrorCode::IllegalSaslState, why.to_owned()),
@@ -202,7 +202,7 @@ impl Login {
         let (principal, last) = match (exchange.mechanism, exchange.scram.take()) {
             (Mechanism::Plain, _) => match Plain::read(token) {
                 Ok(Plain { identity, name, password }) if identity.is_empty() || identity == name => {
-                    (access.log_in(&self.caller, name, password, Known::Users).await?, String::new())
+                    (access.log_in(&self.caller, name, password, PasswordSource::Users).await?, String::new())
                 }
                 _ => return Err(access.refuse_login(&self.caller).await.into()),
             },

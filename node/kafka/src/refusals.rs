@@ -11,7 +11,7 @@ use node_core::base::Leader;
 use tokio::time::Instant;
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::errors::Refusal;
+use super::errors::KafkaError;
 
 const PARTITIONS_MAX: usize = 10_000;
 /// How long after a refusal is answered a batch may still have been sent before its client read it. Shorter than
@@ -42,7 +42,7 @@ impl Key {
 /// Why one partition's batch was not appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    pub(super) refusal: Refusal,
+    pub(super) refusal: KafkaError,
     /// The leader to go to instead, if that is the reason.
     pub(super) leader: Option<Leader>,
     /// The failure is that of an earlier batch.
@@ -50,7 +50,7 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(refusal: Refusal, leader: Option<Leader>) -> Self {
+    pub(super) fn new(refusal: KafkaError, leader: Option<Leader>) -> Self {
         Self { refusal, leader, is_repeated: false }
     }
 

@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
-use node_core::listening::Taken;
+use node_core::listening::MemoryPermit;
 
 /// One response frame in parts, or several that go out together.
 #[derive(Debug, Default)]
 pub struct Response {
     parts: VecDeque<Bytes>,
     remaining: usize,
-    held: Vec<Taken>,
+    held: Vec<MemoryPermit>,
 }
 
 impl Response {
     /// A response of several slices; `held` is released when it is written.
-    pub fn new(parts: Vec<Bytes>, held: Option<Taken>) -> Self {
+    pub fn new(parts: Vec<Bytes>, held: Option<MemoryPermit>) -> Self {
         let parts: VecDeque<Bytes> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         let remaining = parts.iter().map(Bytes::len).sum();
         Self { parts, remaining, held: held.into_iter().collect() }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::stream::Receipt;
 use node_core::access::Read;
-use node_core::subjects::Inbox;
+use node_core::subjects::ReplyInbox;
 
 use super::client::Client;
 use super::failure::Result;
@@ -19,12 +19,12 @@ pub struct Batch {
     /// The names of the stream and of the consumer, with a dot between them.
     names: String,
     receipts: Vec<Receipt>,
-    confirmed_to: Vec<Inbox>,
+    confirmed_to: Vec<ReplyInbox>,
 }
 
 impl Acks {
     /// Takes an acknowledgement, unless it is malformed. Returns the pull that `+NXT` asks for.
-    pub fn add(&mut self, subject: &str, body: &[u8], inbox: Option<Inbox>) -> Option<pull::Asked> {
+    pub fn add(&mut self, subject: &str, body: &[u8], inbox: Option<ReplyInbox>) -> Option<pull::Asked> {
         let (names, receipt) = receipt::read(subject, body)?;
         let (stream, consumer) = names.split_once('.')?;
         if !self.0.contains_key(names) {

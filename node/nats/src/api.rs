@@ -6,8 +6,8 @@ mod streams;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use node_core::cursors::Stream;
-use node_core::subjects::Inbox;
+use node_core::cursors::StreamHandle;
+use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ const NAMES_MAX: usize = 1_024;
 const DESCRIPTIONS_MAX: usize = 256;
 
 /// `asked` is the request's subject without `$JS.API.`.
-pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<Inbox>) {
+pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<ReplyInbox>) {
     let _turn = client.turns.acquire().await;
     let is_get = asked.contains(".GET.");
     let _budget =
@@ -90,7 +90,7 @@ impl Listing {
 
 /// The leader and the other replicas of a stream, if the cluster has several nodes. This node knows only whether a
 /// replica's node lives.
-fn cluster_of(client: &Client, stream: &Stream) -> Option<Value> {
+fn cluster_of(client: &Client, stream: &StreamHandle) -> Option<Value> {
     let image = client.shared.image();
     let leader = client.shared.leader(stream.group()).node;
     let others = image

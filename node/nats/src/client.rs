@@ -6,7 +6,7 @@ use model::GroupId;
 use model::controller::topology::SubjectStream;
 use node_core::cursors::Cursors;
 use node_core::listening::WriteBuffer;
-use node_core::subjects::{Inbox, Listening, Session, Subjects};
+use node_core::subjects::{BoundStream, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
@@ -15,7 +15,7 @@ use wire::nats::{Headers, Message};
 use super::Shared;
 use super::consumer::Consumer;
 use super::login::{Options, error_line};
-use super::stream::Stream;
+use super::stream::StreamConfig;
 
 /// The requests and takes of one client that run at a time, since each may hold a page.
 const TURNS_MAX: usize = 32;
@@ -23,11 +23,11 @@ const FLOWS_MAX: usize = 10_000;
 /// The streams, and the consumers, whose configuration a connection keeps.
 pub const REMEMBERED_MAX: usize = 128;
 
-type Known = (Arc<SubjectStream>, Arc<Stream>);
+type Known = (Arc<SubjectStream>, Arc<StreamConfig>);
 
 pub struct Client {
     pub shared: Arc<Shared>,
-    pub session: Session,
+    pub session: SubjectSession,
     pub options: Options,
     pub output: Arc<WriteBuffer>,
     pub turns: Semaphore,
@@ -42,7 +42,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(shared: Arc<Shared>, session: Session, options: Options) -> Self {
+    pub fn new(shared: Arc<Shared>, session: SubjectSession, options: Options) -> Self {
         Self {
             output: Arc::new(WriteBuffer::closing(shared.budget.clone())),
             shared,
@@ -64,7 +64,7 @@ impl Client {
         self.subjects().cursors()
     }
 
-    pub fn stream_of(&self, listening: &Listening) -> Arc<Stream> {
+    pub fn stream_of(&self, listening: &BoundStream) -> Arc<StreamConfig> {
         let mut streams = self.streams.lock();
         let known = streams.get(&listening.stream.group()).filter(|(rules, _)| Arc::ptr_eq(rules, &listening.rules));
         if let Some((_, stream)) = known {
@@ -74,25 +74,25 @@ impl Client {
         if streams.len() >= REMEMBERED_MAX {
             streams.pop_first();
         }
-        let stream = Arc::new(Stream::of(&listening.rules));
+        let stream = Arc::new(StreamConfig::of(&listening.rules));
         streams.insert(listening.stream.group(), (listening.rules.clone(), stream.clone()));
         stream
     }
 
-    pub fn answer(&self, inbox: &Inbox, headers: &[u8], payload: &[u8]) {
+    pub fn answer(&self, inbox: &ReplyInbox, headers: &[u8], payload: &[u8]) {
         self.session.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, None);
     }
 
-    pub fn answer_json(&self, inbox: &Inbox, json: &Value) {
+    pub fn answer_json(&self, inbox: &ReplyInbox, json: &Value) {
         self.answer(inbox, &[], json.to_string().as_bytes());
     }
 
-    pub fn answer_status(&self, inbox: &Inbox, status: Headers) {
+    pub fn answer_status(&self, inbox: &ReplyInbox, status: Headers) {
         self.answer(inbox, &status.build(), &[]);
     }
 
     /// Tells a client that has asked for it that nobody listens to the subject of its request.
-    pub fn no_responders(&self, inbox: &Inbox, subject: &str) {
+    pub fn no_responders(&self, inbox: &ReplyInbox, subject: &str) {
         if self.options.no_responders && self.options.headers {
             self.answer_status(inbox, Headers::status("503").with("Nats-Subject", subject));
         }

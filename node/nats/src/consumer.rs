@@ -1,7 +1,7 @@
 //! The configuration of a consumer as JetStream's clients write it, and the rules of the cursor that it stands for.
 //! Invariant: a field that is not honoured is refused by name, unless it has no effect on deliveries.
 use model::named::is_default;
-use model::stream::{CursorView, Leases};
+use model::stream::{Leases, NamedCursorView};
 use model::subject;
 use node_core::cursors::digest;
 use serde::{Deserialize, Serialize};
@@ -136,8 +136,8 @@ enum Replay {
 
 impl Consumer {
     /// Fails for a cursor that is no consumer, such as a group of Redis.
-    pub fn of(view: &CursorView) -> Result<Self> {
-        let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.note;
+    pub fn of(view: &NamedCursorView) -> Result<Self> {
+        let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.protocol_config;
         let consumer: Self = serde_json::from_str(note).map_err(|_| Failure::no_consumer())?;
         Ok(Self { digest: digest(&[note.as_bytes()]), ..consumer })
     }
@@ -153,13 +153,13 @@ impl Consumer {
 
         let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
         Ok(Leases {
-            times_ms: times.iter().filter_map(|nanos| json::ms(*nanos)).collect(),
+            ack_wait_ms: times.iter().filter_map(|nanos| json::ms(*nanos)).collect(),
             pending_max: json::limit(acks.max_ack_pending).unwrap_or(PENDING_MAX).min(PENDING_MAX),
             subjects: self.config.filter(),
             is_cumulative: acks.ack_policy == AckPolicy::All,
             expires_ms: json::ms(*inactive_threshold),
             pushes_to: Some(push.deliver_subject.clone()).filter(|subject| !subject.is_empty()),
-            note: note
+            protocol_config: note
                 .ok_or_else(|| Failure::consumer_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?,
         })
     }

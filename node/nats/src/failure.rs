@@ -1,5 +1,5 @@
 //! Errors with the codes by which JetStream's clients tell them apart.
-use model::stream::{IdRefusal, Refusal, Unmet};
+use model::stream::{IdRefusal, StreamRefusal, UnmetCondition};
 use node_core::access::Forbidden;
 use node_core::cursors::StreamError;
 use node_core::queues::TopologyFailure;
@@ -65,12 +65,12 @@ impl From<Forbidden> for Failure {
     }
 }
 
-impl From<Unmet> for Failure {
-    fn from(unmet: Unmet) -> Self {
+impl From<UnmetCondition> for Failure {
+    fn from(unmet: UnmetCondition) -> Self {
         match unmet {
-            Unmet::Unexpected(_) => Self::new(400, 10071, unmet),
-            Unmet::UnexpectedOnce => Self::new(400, 10070, "wrong last msg ID"),
-            Unmet::Sealed => Self::new(400, 10109, "invalid operation on sealed stream"),
+            UnmetCondition::Unexpected(_) => Self::new(400, 10071, unmet),
+            UnmetCondition::WrongLastMessageId => Self::new(400, 10070, "wrong last msg ID"),
+            UnmetCondition::Sealed => Self::new(400, 10109, "invalid operation on sealed stream"),
             _ => Self::new(503, 10077, unmet),
         }
     }
@@ -81,10 +81,10 @@ impl From<StreamError> for Failure {
         match error {
             StreamError::Deleted => Self::no_stream(),
             StreamError::Forbidden(forbidden) => forbidden.into(),
-            StreamError::Refused(Refusal::NoCursor) => Self::no_consumer(),
-            StreamError::Refused(Refusal::Exists) => Self::new(400, 10013, "consumer name already in use"),
-            StreamError::Refused(Refusal::TooManyCursors) => Self::new(400, 10026, error),
-            StreamError::Refused(Refusal::Id(IdRefusal::Unmet(unmet))) => unmet.into(),
+            StreamError::Refused(StreamRefusal::NoCursor) => Self::no_consumer(),
+            StreamError::Refused(StreamRefusal::Exists) => Self::new(400, 10013, "consumer name already in use"),
+            StreamError::Refused(StreamRefusal::TooManyCursors) => Self::new(400, 10026, error),
+            StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(unmet))) => unmet.into(),
             StreamError::Refused(_) | StreamError::Limit(_) => Self::new(503, 10077, error),
             StreamError::Rules(_) => Self::consumer_config(error),
             StreamError::Invalid(_) | StreamError::NotPulled(_) => Self::bad_request(error),

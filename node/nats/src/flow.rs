@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::stream::{Receipt, Verdict};
+use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
 use node_core::base::message::{REDIS_VALUE, RESERVED};
-use node_core::cursors::{Delivery, Entry, Fit, NamedCursor, Seen, StreamError, Take};
-use node_core::subjects::{Inbox, is_requester};
+use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, StreamEntry, StreamError, TakeRequest};
+use node_core::subjects::{ReplyInbox, is_requester};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -27,7 +27,7 @@ const DELIVERY_BYTES: usize = 80;
 pub struct Flow<'a> {
     pub client: &'a Client,
     pub cursor: NamedCursor,
-    pub inbox: Inbox,
+    pub inbox: ReplyInbox,
     /// The subscription that a push is for, and its number.
     pub subscriber: Option<(Arc<Subscriber>, u64)>,
     pub sent: Mutex<Sent>,
@@ -48,11 +48,11 @@ pub struct Round {
     pub messages: usize,
     pub bytes: usize,
     /// Set if a further take would find nothing, until the cursor has news.
-    pub drained: Option<Seen>,
+    pub drained: Option<ReadWatermark>,
 }
 
 /// The headers of a record, without those that only other doors read, or that only a server may set.
-pub fn headers_of(entry: &Entry) -> Headers {
+pub fn headers_of(entry: &StreamEntry) -> Headers {
     let is_hidden = |name: &[u8]| name.starts_with(RESERVED) || name == REDIS_VALUE || is_requester(name);
     let shown = entry.record.headers.clone().filter(|header| !is_hidden(&header.key));
     shown.fold(Headers::default(), |block, header| block.with(&header.key, header.value.unwrap_or_default()))
@@ -91,7 +91,7 @@ impl Flow<'_> {
     }
 
     /// Waits until a take may find more, or the flow is not wanted. Cancel safe.
-    pub async fn news(&self, seen: Seen) -> Result<(), StreamError> {
+    pub async fn news(&self, seen: ReadWatermark) -> Result<(), StreamError> {
         let permit = self.permit()?;
         tokio::select! {
             biased;
@@ -149,8 +149,8 @@ impl Flow<'_> {
 
         let strict = bytes_max.filter(|max| *max <= granted);
         let overhead = DELIVERY_BYTES + self.cursor.stream.name().len() + self.cursor.name.len();
-        let fit = Fit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
-        let take = Take { consumer: info::node_name(client.shared.node_id()), count };
+        let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
+        let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit()?;
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest).await?;
 
@@ -165,8 +165,8 @@ impl Flow<'_> {
             round.bytes += bytes.unwrap_or(0);
 
             let verdict = match bytes {
-                None => Verdict::Release { delay_ms: 0 },
-                Some(_) if consumer.config.acks.ack_policy == AckPolicy::None => Verdict::Accept,
+                None => LeaseVerdict::Release { delay_ms: 0 },
+                Some(_) if consumer.config.acks.ack_policy == AckPolicy::None => LeaseVerdict::Accept,
                 Some(_) => continue,
             };
             receipts.push(Receipt { offset: entry.position.offset, deliveries: delivery.count, verdict });
@@ -177,7 +177,7 @@ impl Flow<'_> {
             client.cursors().settle_leases(&permit, &receipts).await?;
         }
         futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
-        if receipts.iter().any(|receipt| receipt.verdict != Verdict::Accept) {
+        if receipts.iter().any(|receipt| receipt.verdict != LeaseVerdict::Accept) {
             // A further take would only use up the deliveries of the same messages.
             return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
         }
@@ -185,7 +185,7 @@ impl Flow<'_> {
     }
 
     /// Returns the size of the message, if anybody has got it.
-    fn deliver(&self, consumer: &Consumer, entry: &Entry, delivery: Delivery, unread: u64) -> Option<usize> {
+    fn deliver(&self, consumer: &Consumer, entry: &StreamEntry, delivery: Delivery, unread: u64) -> Option<usize> {
         let value = entry.record.value.as_deref().unwrap_or_default();
         let (headers, payload) = match consumer.config.headers_only {
             true => (headers_of(entry).with("Nats-Msg-Size", value.len().to_string()), &[][..]),

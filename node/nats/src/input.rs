@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node_core::listening::{Allowance, Held};
-use node_core::subjects::{Inbox, Refused, Subscription};
+use node_core::listening::{ConnectionBudget, RequestPermit};
+use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -30,14 +30,14 @@ const CONGESTED: Duration = Duration::from_millis(2);
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 const SID_BYTES_MAX: usize = 64;
 
-pub type Subscriptions = BTreeMap<String, (Arc<Subscriber>, Subscription)>;
+pub type Subscriptions = BTreeMap<String, (Arc<Subscriber>, SubjectSubscription)>;
 
 pub struct Input<'a> {
     client: &'a Client,
     jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
-    allowance: Allowance,
+    allowance: ConnectionBudget,
     /// The budget of the long operation that is being read.
-    held: Option<Held>,
+    held: Option<RequestPermit>,
     subscriptions: Subscriptions,
     /// A subscription is newer than the last PING.
     has_subscribed: bool,
@@ -184,9 +184,9 @@ impl<'a> Input<'a> {
         });
         let subscription =
             self.client.session.subscribe(subject, group, subscriber.clone()).map_err(|refused| match refused {
-                Refused::Invalid => "Invalid Subject".to_owned(),
-                Refused::TooMany => TOO_MANY.to_owned(),
-                Refused::System | Refused::Forbidden(_) => {
+                SubjectError::Invalid => "Invalid Subject".to_owned(),
+                SubjectError::TooMany => TOO_MANY.to_owned(),
+                SubjectError::System | SubjectError::Forbidden(_) => {
                     let group = group.map(|group| format!(" using queue \"{group}\"")).unwrap_or_default();
                     format!("Permissions Violation for Subscription to \"{subject}\"{group}")
                 }
@@ -231,9 +231,9 @@ impl<'a> Input<'a> {
 
         let published = match client.session.publish(message, client.options.echo) {
             Ok(published) => published,
-            Err(Refused::Invalid) if client.options.pedantic => return Err("Invalid Publish Subject".to_owned()),
+            Err(SubjectError::Invalid) if client.options.pedantic => return Err("Invalid Publish Subject".to_owned()),
             // Clients close for good at an error that they do not know, so such a message only reaches nobody.
-            Err(Refused::Invalid) => Default::default(),
+            Err(SubjectError::Invalid) => Default::default(),
             Err(_) => return Err(violation()),
         };
         self.is_congested |= published.heard.is_congested;
@@ -252,7 +252,7 @@ impl<'a> Input<'a> {
     }
 
     /// Takes a message for the node itself.
-    async fn request(&mut self, message: Message<'_>, inbox: Option<Inbox>) {
+    async fn request(&mut self, message: Message<'_>, inbox: Option<ReplyInbox>) {
         let client = self.client;
         let Message { subject, payload, .. } = message;
         client.session.show(message);
@@ -299,7 +299,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    async fn hold(&mut self, bytes: usize) -> Held {
+    async fn hold(&mut self, bytes: usize) -> RequestPermit {
         match self.held.take() {
             Some(held) => held,
             None => self.allowance.frame(bytes).await,

@@ -11,7 +11,7 @@ use node_core::DoorContext;
 use node_core::base::Base;
 use node_core::cluster::Cluster;
 use node_core::config;
-use node_core::listening::{Budget, Listening};
+use node_core::listening::{Budget, ClientListener};
 use node_core::metrics::ListenerLabel;
 use node_core::seams::{Listener, Stop};
 use node_core::subjects::Subjects;
@@ -57,7 +57,7 @@ pub fn door(context: DoorContext) -> Task {
 
 /// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
     let shared = Arc::new(Shared {
         situation: watch::Sender::new(info::Situation::of(&rooms.cluster)),
         rooms,

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
-use node_core::access::{Caller, Known, Refusal};
+use node_core::access::{AccessError, Caller, PasswordSource};
 use node_core::seams::Stream;
-use node_core::subjects::Session;
+use node_core::subjects::SubjectSession;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -59,7 +59,7 @@ impl Default for Options {
 
 pub struct LoggedIn {
     pub stream: Stream,
-    pub session: Session,
+    pub session: SubjectSession,
     pub options: Options,
     pub greeting: Greeting,
     /// The last line INFO that the client has got.
@@ -127,7 +127,7 @@ async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, Stri
     })
 }
 
-async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Session, String> {
+async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<SubjectSession, String> {
     let access = shared.rooms.cluster.access();
     if let Err(refusal) = access.admits_transport(&caller) {
         access.refuse(&caller, refusal);
@@ -143,12 +143,12 @@ async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Ses
     // A cluster without logins ignores a name and a password, as nats-server does.
     let principal = match if has_logins(shared) { user } else { "" } {
         "" => Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone())),
-        user => access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), Known::Users).await,
+        user => access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), PasswordSource::Users).await,
     };
     let caller = match principal {
         Ok(principal) => caller.as_principal(principal),
         // Clients give up for good after a violation, and connect again after this.
-        Err(Refusal::Unsure) => return Err("Stale Connection".to_owned()),
+        Err(AccessError::Unsure) => return Err("Stale Connection".to_owned()),
         Err(_) => return Err(VIOLATION.to_owned()),
     };
     if let Err(refusal) = access.admits(&caller) {

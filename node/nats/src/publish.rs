@@ -2,13 +2,13 @@
 //! Invariant: a PubAck with a sequence means that a majority has the message on disk.
 use futures::future::BoxFuture;
 use model::stream::Replaces;
-use node_core::subjects::{Inbox, Listening, Storing};
+use node_core::subjects::{BoundStream, ReplyInbox, StoreOptions};
 use serde_json::json;
 use wire::nats::{self, Message};
 
 use super::client::Client;
 use super::failure::{Failure, Result};
-use super::stream::Stream;
+use super::stream::StreamConfig;
 
 /// A message with one of these headers would be kept too long, or too soon, or alone.
 const NOT_SUPPORTED: [&str; 4] = ["Nats-TTL", "Nats-Batch-Id", "Nats-Incr", "Nats-Schedule"];
@@ -16,9 +16,9 @@ const NOT_SUPPORTED: [&str; 4] = ["Nats-TTL", "Nats-Batch-Id", "Nats-Incr", "Nat
 /// Queues the message before it returns. The job waits for its commit, and answers.
 pub fn store<'a>(
     client: &'a Client,
-    listening: Listening,
+    listening: BoundStream,
     message: Message<'_>,
-    inbox: Option<Inbox>,
+    inbox: Option<ReplyInbox>,
 ) -> BoxFuture<'a, ()> {
     let stream = client.stream_of(&listening);
     let storing =
@@ -45,7 +45,7 @@ pub fn store<'a>(
     })
 }
 
-fn storing(stream: &Stream, message: Message<'_>) -> Result<Storing> {
+fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> {
     let config = &stream.config;
     if super::json::limit(config.max_msg_size)
         .is_some_and(|max| (message.headers.len() + message.payload.len()) as u64 > max)
@@ -53,7 +53,7 @@ fn storing(stream: &Stream, message: Message<'_>) -> Result<Storing> {
         return Err(Failure::new(400, 10054, "message size exceeds maximum allowed"));
     }
 
-    let mut storing = Storing::default();
+    let mut storing = StoreOptions::default();
     for (name, value) in
         nats::fields(message.headers).filter(|(name, value)| name.starts_with(b"Nats-") && !value.is_empty())
     {

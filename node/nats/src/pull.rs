@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_core::access::{Describe, Read};
-use node_core::cursors::{NamedCursor, NotPulled, StreamError};
-use node_core::subjects::Inbox;
+use node_core::cursors::{NamedCursor, PullError, StreamError};
+use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;
@@ -28,7 +28,7 @@ const HEARTBEAT_NANOS_MIN: i64 = 10 * json::NANOS_PER_MS;
 pub struct Asked {
     stream: String,
     consumer: String,
-    inbox: Inbox,
+    inbox: ReplyInbox,
     request: Result<Request>,
     at: Instant,
 }
@@ -51,7 +51,7 @@ struct Left {
 
 impl Asked {
     /// The body is empty, a number of messages, or JSON.
-    pub fn new(stream: &str, consumer: &str, body: &[u8], inbox: Inbox) -> Self {
+    pub fn new(stream: &str, consumer: &str, body: &[u8], inbox: ReplyInbox) -> Self {
         let count = str::from_utf8(body.trim_ascii()).ok().and_then(|text| text.parse().ok());
         let request = count.map_or_else(|| Request::read(body), |batch| Ok(Request { batch, ..Request::default() }));
         Self { stream: stream.to_owned(), consumer: consumer.to_owned(), inbox, request, at: Instant::now() }
@@ -152,8 +152,8 @@ async fn serve(flow: &Flow<'_>, mut consumer: Arc<Consumer>, request: Request, a
         let failure = match deliver(flow, &consumer, request, at, &mut left).await {
             Ok(None) => return,
             Ok(Some(status)) => break status,
-            Err(StreamError::NotPulled(NotPulled::TooLarge)) => break "409 Message Size Exceeds MaxBytes".to_owned(),
-            Err(StreamError::NotPulled(NotPulled::Reconfigured)) => match describe(flow.client, &flow.cursor).await {
+            Err(StreamError::NotPulled(PullError::TooLarge)) => break "409 Message Size Exceeds MaxBytes".to_owned(),
+            Err(StreamError::NotPulled(PullError::Reconfigured)) => match describe(flow.client, &flow.cursor).await {
                 Ok(known) => {
                     consumer = known;
                     continue;

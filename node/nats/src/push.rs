@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_core::access::Describe;
-use node_core::cursors::{NotPulled, StreamError};
-use node_core::subjects::Source;
+use node_core::cursors::{PullError, StreamError};
+use node_core::subjects::PushConsumer;
 use tokio::time::{sleep, timeout};
 use wire::nats::Headers;
 
@@ -22,7 +22,7 @@ const TAKEN_BY_MEMBER_MAX: usize = 64;
 const WINDOW_BYTES: usize = 1 << 20;
 const AGAIN: Duration = Duration::from_secs(1);
 
-pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: Source) {
+pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: PushConsumer) {
     let is_wanted = || !subscriber.counts.is_over() && *client.is_here.borrow();
     while is_wanted() {
         match Box::pin(follow(client, &subscriber, id, &source)).await {
@@ -42,14 +42,14 @@ enum Ended {
     NotForThis,
 }
 
-async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &Source) -> Result<Ended> {
+async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &PushConsumer) -> Result<Ended> {
     let cursor = client.session.cursor_for(Describe, &source.stream, &source.cursor).await?;
     let view = client.cursors().describe_cursor(&cursor).await?;
     let consumer = Consumer::of(&view)?;
     let push = &consumer.config.push;
     let is_for_this = push.deliver_subject == subscriber.subject
         && push.deliver_group == subscriber.group.clone().unwrap_or_default();
-    if view.born != source.born || !is_for_this {
+    if view.generation != source.generation || !is_for_this {
         return Ok(Ended::NotForThis);
     }
 
@@ -68,7 +68,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     };
     match pushed {
         Ok(()) => Ok(Ended::NotForThis),
-        Err(StreamError::NotPulled(NotPulled::Reconfigured)) => Ok(Ended::Reconfigured),
+        Err(StreamError::NotPulled(PullError::Reconfigured)) => Ok(Ended::Reconfigured),
         Err(error) => Err(error.into()),
     }
 }

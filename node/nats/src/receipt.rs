@@ -1,6 +1,6 @@
 //! The reply subject of a delivery. It names all that an acknowledgement needs, so any node takes one.
-use model::stream::{Receipt, Verdict};
-use node_core::cursors::{Delivery, Entry, NamedCursor};
+use model::stream::{LeaseVerdict, Receipt};
+use node_core::cursors::{Delivery, NamedCursor, StreamEntry};
 use serde::Deserialize;
 
 use super::json;
@@ -11,7 +11,7 @@ struct Delay {
 }
 
 /// Clients also read from it what they know of the delivery.
-pub fn subject(cursor: &NamedCursor, entry: &Entry, delivery: Delivery, unread: u64) -> String {
+pub fn subject(cursor: &NamedCursor, entry: &StreamEntry, delivery: Delivery, unread: u64) -> String {
     let NamedCursor { stream, name } = cursor;
     let Delivery { count, sequence } = delivery;
     let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS);
@@ -25,12 +25,12 @@ pub fn read<'a>(subject: &'a str, body: &[u8]) -> Option<(&'a str, Receipt)> {
     let deliveries = words.next()?.parse().ok()?;
 
     let verdict = match body.split_at_checked(4).unwrap_or((body, b"")) {
-        (b"" | b"+OK" | b"+ACK" | b"+NXT", _) => Verdict::Accept,
-        (b"+WPI", _) => Verdict::Renew,
-        (b"+TER", _) => Verdict::Reject,
+        (b"" | b"+OK" | b"+ACK" | b"+NXT", _) => LeaseVerdict::Accept,
+        (b"+WPI", _) => LeaseVerdict::Renew,
+        (b"+TER", _) => LeaseVerdict::Reject,
         (b"-NAK", rest) => {
             let delay = json::parse::<Delay>(rest).ok().and_then(|given| json::ms(given.delay));
-            Verdict::Release { delay_ms: delay.unwrap_or(0) }
+            LeaseVerdict::Release { delay_ms: delay.unwrap_or(0) }
         }
         _ => return None,
     };
@@ -49,13 +49,13 @@ mod tests {
                 receipt.verdict
             })
         };
-        assert_eq!(["", "+ACK", "+NXT 5"].map(verdict), [Some(Verdict::Accept); 3]);
+        assert_eq!(["", "+ACK", "+NXT 5"].map(verdict), [Some(LeaseVerdict::Accept); 3]);
         assert_eq!(
             ["+TERM too old", "+WPI", "hello"].map(verdict),
-            [Some(Verdict::Reject), Some(Verdict::Renew), None]
+            [Some(LeaseVerdict::Reject), Some(LeaseVerdict::Renew), None]
         );
-        assert_eq!(verdict(r#"-NAK {"delay": 1500000}"#), Some(Verdict::Release { delay_ms: 2 }));
-        assert_eq!(verdict("-NAK"), Some(Verdict::Release { delay_ms: 0 }));
+        assert_eq!(verdict(r#"-NAK {"delay": 1500000}"#), Some(LeaseVerdict::Release { delay_ms: 2 }));
+        assert_eq!(verdict("-NAK"), Some(LeaseVerdict::Release { delay_ms: 0 }));
 
         for malformed in ["$JS.ACK.S.c.1.0.1.1.0", "$JS.ACK.S.c.1.x.1.1.0", "$JS.ACK.1.1.1.1.0"] {
             assert_eq!(read(malformed, b""), None, "{malformed}");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::controller::topology::SubjectStream;
 use model::named::is_default;
-use model::stream::{Discard, Keeping, Until};
+use model::stream::{Discard, RetentionPolicy, StreamLimits};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -33,7 +33,7 @@ const NOTE_BYTES_MAX: usize = 16 << 10;
 
 /// What a stream's note holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Stream {
+pub struct StreamConfig {
     pub config: Config,
     pub created_ms: Option<i64>,
 }
@@ -106,7 +106,7 @@ pub fn sort_out(
     asked.copied()
 }
 
-impl Stream {
+impl StreamConfig {
     pub fn of(rules: &SubjectStream) -> Self {
         serde_json::from_str(&rules.note).unwrap_or_default()
     }
@@ -121,7 +121,7 @@ impl Stream {
     pub fn rules(&self) -> Result<SubjectStream> {
         let Config { subjects, retention, allow_rollup_hdrs, sealed, limits, .. } = &self.config;
         let per_key = json::limit(limits.max_msgs_per_subject);
-        let keeping = Keeping {
+        let limits = StreamLimits {
             version: 0,
             messages: json::limit(limits.max_msgs),
             bytes: json::limit(limits.max_bytes),
@@ -133,10 +133,10 @@ impl Stream {
                 Discarded::New if limits.discard_new_per_subject => Discard::NewPerKey,
                 Discarded::New => Discard::New,
             },
-            until: match retention {
-                Retention::Limits => Until::Limits,
-                Retention::Interest => Until::Unwanted,
-                Retention::WorkQueue => Until::Accepted,
+            retention: match retention {
+                Retention::Limits => RetentionPolicy::Limits,
+                Retention::Interest => RetentionPolicy::Interest,
+                Retention::WorkQueue => RetentionPolicy::WorkQueue,
             },
             is_indexed: per_key.is_some() || *allow_rollup_hdrs,
             is_sealed: *sealed,
@@ -145,7 +145,7 @@ impl Stream {
         let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
         let note =
             note.ok_or_else(|| Failure::stream_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?;
-        Ok(SubjectStream { subjects: subjects.clone(), keeping, note })
+        Ok(SubjectStream { subjects: subjects.clone(), limits, note })
     }
 }
 

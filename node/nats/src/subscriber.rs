@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use node_core::listening::WriteBuffer;
-use node_core::subjects::{Receiver, Source};
+use node_core::subjects::{PushConsumer, Receiver};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use wire::nats::Message;
@@ -14,7 +14,7 @@ pub enum Event {
     /// The subscription has had its last message.
     Ended(String),
     /// With the place of the push.
-    Offered(String, Source, OwnedSemaphorePermit),
+    Offered(String, PushConsumer, OwnedSemaphorePermit),
 }
 
 pub struct Subscriber {
@@ -27,7 +27,7 @@ pub struct Subscriber {
     pub flows: Arc<Semaphore>,
     pub counts: Counts,
     /// The cursors whose messages are being taken for this subscription.
-    pub sources: Mutex<BTreeSet<Source>>,
+    pub sources: Mutex<BTreeSet<PushConsumer>>,
     /// Notified when the client has answered a request of flow control.
     pub caught_up: Notify,
 }
@@ -65,7 +65,7 @@ impl Receiver for Subscriber {
         number <= max && self.output.put(|bytes| message.put(bytes, &self.sid))
     }
 
-    fn offer(&self, source: &Source) {
+    fn offer(&self, source: &PushConsumer) {
         if let Ok(place) = self.flows.clone().try_acquire_owned()
             && self.sources.lock().insert(source.clone())
         {

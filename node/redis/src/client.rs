@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use model::controller::security::Operation;
-use node_core::access::{Access, Action, Caller, Describe, Permit, Principal, Read, Refusal, Visit};
-use node_core::cursors::{Cursors, NamedCursor, Stream};
+use node_core::access::{Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Read};
+use node_core::cursors::{Cursors, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
 use parking_lot::Mutex;
 use tokio::sync::{SetOnce, watch};
@@ -37,7 +37,7 @@ pub struct Client {
 struct Login {
     caller: Arc<Caller>,
     /// Set once the caller has been served.
-    visit: Option<Visit>,
+    visit: Option<InsecureClientGuard>,
 }
 
 impl Client {
@@ -101,7 +101,7 @@ impl Client {
     }
 
     /// A client that has not been served may still log in.
-    pub fn may_stay(&self) -> std::result::Result<(), Refusal> {
+    pub fn may_stay(&self) -> std::result::Result<(), AccessError> {
         let login = self.login.lock();
         match login.visit {
             Some(_) => self.access().admits(&login.caller),
@@ -160,16 +160,16 @@ impl Client {
         Ok(())
     }
 
-    pub fn find<A: Action>(&self, action: A, key: &str) -> Result<Option<Permit<A, Stream>>> {
+    pub fn find<A: Action>(&self, action: A, key: &str) -> Result<Option<Permit<A, StreamHandle>>> {
         Ok(self.queues().stream_for(&self.caller(), action, key)?)
     }
 
-    pub fn stream<A: Action>(&self, action: A, key: &str) -> Result<Permit<A, Stream>> {
+    pub fn stream<A: Action>(&self, action: A, key: &str) -> Result<Permit<A, StreamHandle>> {
         self.find(action, key)?.ok_or(Failure::NoKey)
     }
 
     /// A further right to a stream that is found.
-    pub fn also<A: Action>(&self, action: A, stream: &Stream) -> Result<Permit<A, Stream>> {
+    pub fn also<A: Action>(&self, action: A, stream: &StreamHandle) -> Result<Permit<A, StreamHandle>> {
         Ok(self.access().authorize(&self.caller(), action, stream.clone())?)
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use model::stream::Id;
 use node_core::base::message::{REDIS_VALUE, RESERVED};
-use node_core::cursors::Entry;
+use node_core::cursors::StreamEntry;
 use wire::kafka::batch::Record;
 use wire::resp::{Reply, put_array, put_bulk};
 
@@ -55,7 +55,7 @@ fn each_field(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
 }
 
 /// Writes the id and the fields.
-pub fn put(out: &mut Vec<u8>, entry: &Entry) {
+pub fn put(out: &mut Vec<u8>, entry: &StreamEntry) {
     let mut count = 0;
     each_field(&entry.record, |_, _| count += 2);
 
@@ -68,7 +68,7 @@ pub fn put(out: &mut Vec<u8>, entry: &Entry) {
     });
 }
 
-pub fn reply(entry: &Entry) -> Reply {
+pub fn reply(entry: &StreamEntry) -> Reply {
     let mut out = Vec::new();
     put(&mut out, entry);
     Reply::Encoded(out)
@@ -86,13 +86,13 @@ pub struct Entries {
 }
 
 impl Entries {
-    pub fn of(entries: &[Entry]) -> Self {
+    pub fn of(entries: &[StreamEntry]) -> Self {
         let mut all = Self::default();
         all.extend(entries);
         all
     }
 
-    pub fn extend(&mut self, entries: &[Entry]) {
+    pub fn extend(&mut self, entries: &[StreamEntry]) {
         self.count += entries.len();
         for entry in entries {
             put(&mut self.bytes, entry);

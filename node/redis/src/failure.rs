@@ -1,5 +1,5 @@
 //! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
-use model::stream::{IdRefusal, Refusal};
+use model::stream::{IdRefusal, StreamRefusal};
 use node_core::access::Forbidden;
 use node_core::cursors::StreamError;
 use node_core::queues::{KeyError, TopologyFailure};
@@ -53,17 +53,17 @@ impl From<StreamError> for Failure {
     fn from(error: StreamError) -> Self {
         match error {
             StreamError::Deleted => Self::NoKey,
-            StreamError::Refused(Refusal::NoCursor) => Self::NoGroup,
-            StreamError::Refused(Refusal::Exists) => {
+            StreamError::Refused(StreamRefusal::NoCursor) => Self::NoGroup,
+            StreamError::Refused(StreamRefusal::Exists) => {
                 Self::Refused("BUSYGROUP Consumer Group name already exists".to_owned())
             }
-            StreamError::Refused(Refusal::Id(IdRefusal::NotGreater)) => {
+            StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater)) => {
                 Self::err("The ID specified in XADD is equal or smaller than the target stream top item")
             }
-            StreamError::Refused(Refusal::CursorFull) => {
+            StreamError::Refused(StreamRefusal::CursorFull) => {
                 Self::err("the group holds as many pending entries and consumers as it may: XACK first")
             }
-            StreamError::Refused(Refusal::LogFull) => {
+            StreamError::Refused(StreamRefusal::LogFull) => {
                 Self::err("the groups of this stream hold as many pending entries as they may: XACK first")
             }
             StreamError::Forbidden(forbidden) => forbidden.into(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use node_core::listening::{Allowance, Held, Taken, UNIT_BYTES};
+use node_core::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -30,8 +30,8 @@ pub const STEP_BYTES: usize = 128 << 10;
 #[derive(Default)]
 pub struct Hold {
     own: Option<OwnedSemaphorePermit>,
-    budget: Vec<Held>,
-    beyond_budget: Option<Taken>,
+    budget: Vec<RequestPermit>,
+    beyond_budget: Option<MemoryPermit>,
     /// Set for a large request.
     since: Option<Arc<Instant>>,
     /// The next request is read when this is dropped.
@@ -58,7 +58,7 @@ pub struct Input<'a, R> {
     decoder: Decoder,
     /// `SMALL_BYTES` of requests need no budget, so that other clients can only slow this one down.
     own: Arc<Semaphore>,
-    allowance: Allowance,
+    allowance: ConnectionBudget,
     /// Set while the client has yet to log in.
     login_until: Option<Instant>,
 }
@@ -145,7 +145,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
 
 impl Hold {
     /// Requests that are begun could use up the budget and wait for each other, so one at a time may go beyond it.
-    async fn step(&mut self, allowance: &Allowance, client: &Client) {
+    async fn step(&mut self, allowance: &ConnectionBudget, client: &Client) {
         if self.budget.is_empty() {
             self.budget.push(allowance.frame(STEP_BYTES).await);
             self.since = Some(client.note_large_request());

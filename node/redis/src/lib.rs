@@ -11,7 +11,7 @@ use node_core::access::Access;
 use node_core::base::Base;
 use node_core::cluster::Cluster;
 use node_core::config;
-use node_core::listening::{Budget, Listening};
+use node_core::listening::{Budget, ClientListener};
 use node_core::metrics::ListenerLabel;
 use node_core::queues::Queues;
 use node_core::seams::{Listener, Stop};
@@ -54,7 +54,7 @@ pub fn door(context: DoorContext) -> Task {
 
 /// Serves Redis clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let listening = Listening { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
     let steps = rooms.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
     let shared = Arc::new(Shared {
         rooms,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_core::listening::Taken;
+use node_core::listening::MemoryPermit;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use wire::resp::{Command, Request};
@@ -35,7 +35,7 @@ pub struct Transaction {
     /// A command was refused, so none will run.
     pub is_spoiled: bool,
     bytes: usize,
-    budget: Vec<(OwnedSemaphorePermit, Taken)>,
+    budget: Vec<(OwnedSemaphorePermit, MemoryPermit)>,
 }
 
 impl Transaction {

@@ -7,7 +7,7 @@ use model::PartitionIndex;
 use model::assign::Spot;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use node::access::{Caller, Permit};
-use node::groups::Denied;
+use node::groups::CoordinatorError;
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use serde_json::Value;
@@ -184,7 +184,7 @@ async fn commit(rooms: &Rooms) {
     let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(spot, offset.clone())] });
     let mut committed = rooms.groups.group_command("g", Permit::node(commit())).await;
     // A new coordinator responds with `Loading` until it has loaded the committed offsets.
-    while committed == Err(Denied::Loading) {
+    while committed == Err(CoordinatorError::Loading) {
         tokio::time::sleep(Duration::from_millis(10)).await;
         committed = rooms.groups.group_command("g", Permit::node(commit())).await;
     }

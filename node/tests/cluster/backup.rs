@@ -4,7 +4,7 @@ use std::time::Duration;
 use model::controller::{Command, DeleteTopics, TopicRef};
 use node::access::Caller;
 use node::access::Permit;
-use node::backup::{Indexes, Refusal};
+use node::backup::{BackupError, Indexes};
 
 use crate::cluster::world::{World, append, ready, topic};
 
@@ -19,7 +19,7 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
 
     rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
     append(&[rooms], partition, "waits for the pause").await;
-    assert!(matches!(rooms.backups.resume(1), Err(Refusal::TooSlow)));
+    assert!(matches!(rooms.backups.resume(1), Err(BackupError::TooSlow)));
 
     rooms.backups.pause(&Caller::owner(), 2).await.unwrap();
     assert_eq!(rooms.backups.resume(2).unwrap().names[&group], "t-0");
@@ -27,7 +27,7 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
     rooms.cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(Refusal::Deleted)) {
+    while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(BackupError::Deleted)) {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -51,7 +51,7 @@ async fn a_stand_in_gives_the_entries_of_the_pause_and_no_later_ones() {
     append(&[rooms], partition, "after").await;
 
     let unapplied = Indexes { last: wanted.last + 100, ..wanted };
-    assert!(matches!(rooms.backups.stand_in(1, group, unapplied), Err(Refusal::NotHeld)));
+    assert!(matches!(rooms.backups.stand_in(1, group, unapplied), Err(BackupError::NotHeld)));
     let held = rooms.backups.stand_in(1, group, wanted).unwrap();
     assert_eq!(rooms.backups.read(&Caller::owner(), 1, group, held.first).await.unwrap(), paused);
     node.stop().await;

@@ -10,11 +10,11 @@ use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
 use node::access::Caller;
 use node::cluster::NotBegun;
-use node::cluster::{Cluster, Operating};
+use node::cluster::{Cluster, ClusterAdmin};
 use node::rooms::Rooms;
 
-fn operating(cluster: &Cluster) -> Operating {
-    Operating::node(cluster.clone())
+fn operating(cluster: &Cluster) -> ClusterAdmin {
+    ClusterAdmin::node(cluster.clone())
 }
 
 fn state(rooms: &Rooms, id: u64) -> OperationState {

@@ -14,7 +14,7 @@ use node::peer::hello::{self, Hello};
 use node::peer::listener::{self, Server, Services};
 use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use node::peer::questions::{Answered, Question};
-use node::peer::refusal::Refusal;
+use node::peer::refusal::RemoteError;
 use node::seams::formats::HELLO;
 use node::seams::{Net, Stop, Stopper, TcpNet};
 use node::tasks::Tasks;
@@ -33,17 +33,17 @@ struct Echo {
 }
 
 impl Services for Echo {
-    fn raft(&self, _: NodeId, _: GroupId, request: Frame) -> BoxFuture<'static, Result<Frame, Refusal>> {
+    fn raft(&self, _: NodeId, _: GroupId, request: Frame) -> BoxFuture<'static, Result<Frame, RemoteError>> {
         self.seen.lock().unwrap().push(request.head.clone());
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(u64::from(request.head[0]) % 5)).await;
-            if request.head[0] == 255 { Err(Refusal::failed("no")) } else { Ok(request) }
+            if request.head[0] == 255 { Err(RemoteError::failed("no")) } else { Ok(request) }
         })
     }
-    fn control(&self, _: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn control(&self, _: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
         Box::pin(async move { Ok(command) })
     }
-    fn ask(&self, _: NodeId, _: Question) -> BoxFuture<'static, Result<Answered, Refusal>> {
+    fn ask(&self, _: NodeId, _: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
         Box::pin(async { Ok(Answered::HandedOver) })
     }
     fn queue(
@@ -52,14 +52,14 @@ impl Services for Echo {
         _: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
         Box::pin(async { Ok((head, body)) })
     }
     fn subjects(&self, _: NodeId, _: node::peer::subjects::Batch, _: &[u8]) -> node::peer::subjects::Taken {
         node::peer::subjects::Taken { knows_sender: true }
     }
     fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<node::peer::messages::Outlook>) {}
-    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>> {
+    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>> {
         Box::pin(async { Ok(BootstrapResponse::Founded) })
     }
 }

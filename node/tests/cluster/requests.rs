@@ -1,7 +1,7 @@
 //! Requests between nodes: each way to fail has an error of its own, whichever node is asked.
 use model::{GroupId, NodeId};
 use node::base::AskError;
-use node::peer::refusal::Refusal;
+use node::peer::refusal::RemoteError;
 use node::peer::requests::{Quorum, Sizes, State};
 use node::seams::formats::Formats;
 
@@ -15,7 +15,7 @@ async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
 
     for node in [NodeId(1), NodeId(2)] {
         eventually("a connection", || node == rooms.node_id() || rooms.groups.is_connected(node)).await;
-        assert_eq!(rooms.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(Refusal::NotLeader)));
+        assert_eq!(rooms.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(RemoteError::NotLeader)));
     }
     assert_eq!(rooms.ask_leader(unknown, Quorum { group: unknown }).await, Err(AskError::NoLeader));
 }

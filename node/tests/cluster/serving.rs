@@ -8,7 +8,7 @@ use futures::future::join_all;
 use model::controller::Outcome;
 use node::access::Permit;
 use node::base::Error;
-use node::log::Position;
+use node::log::OffsetSpec;
 use tokio::time::{Instant, timeout};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,11 +47,11 @@ async fn offsets_times_and_epochs() {
         rooms.log.append(request(partition, vec![batch(&["a", "b", "c"])])).await.unwrap();
     }
     let at = async |position| rooms.log.list_offset(partition, position, None).await.unwrap().offset;
-    assert_eq!(at(Position::Earliest).await, 0);
-    assert_eq!(at(Position::Latest).await, 9);
-    assert_eq!(at(Position::Timestamp(1_001)).await, 1);
-    assert_eq!(at(Position::Timestamp(1_003)).await, -1);
-    assert_eq!(at(Position::MaxTimestamp).await, 2);
+    assert_eq!(at(OffsetSpec::Earliest).await, 0);
+    assert_eq!(at(OffsetSpec::Latest).await, 9);
+    assert_eq!(at(OffsetSpec::Timestamp(1_001)).await, 1);
+    assert_eq!(at(OffsetSpec::Timestamp(1_003)).await, -1);
+    assert_eq!(at(OffsetSpec::MaxTimestamp).await, 2);
     let epoch = rooms.log.read(read_request(partition, 0)).await.unwrap().leader.epoch;
     assert_eq!(rooms.log.epoch_end(partition, epoch, None).await.unwrap(), (epoch, 9));
     assert_eq!(rooms.log.epoch_end(partition, epoch + 5, None).await.unwrap(), (-1, -1));
@@ -66,7 +66,7 @@ async fn offsets_times_and_epochs() {
     let little = node::log::ReadRequest { max_bytes: 1, ..read_request(partition, 0) };
     assert_eq!(rooms.log.read(little).await.unwrap().batches.len(), 1);
     assert_eq!(rooms.log.delete_records(Permit::node(partition), 4).await.unwrap(), 4);
-    assert_eq!(at(Position::Earliest).await, 4);
+    assert_eq!(at(OffsetSpec::Earliest).await, 4);
     assert!(matches!(
         rooms.log.read(read_request(partition, 3)).await,
         Err(Error::OffsetOutOfRange { log_start: 4, .. })

@@ -13,7 +13,7 @@ use node::access::Permit;
 use node::base::{Error, PartitionRef};
 use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
-use node::log::{AppendRequest, Appended, ReadRequest};
+use node::log::{AppendRequest, AppendResult, ReadRequest};
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
@@ -167,7 +167,7 @@ pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
 }
 
 /// Appends at whichever node leads, however often that changes.
-pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> Appended {
+pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> AppendResult {
     let until = Instant::now() + PATIENCE;
     loop {
         for rooms in nodes {

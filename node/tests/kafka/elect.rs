@@ -2,8 +2,8 @@
 use crate::support::node::{Node, ask_for, batch, produce, produced, start, start_three, until};
 use model::{NodeId, PartitionIndex};
 use node::base::PartitionRef;
-use node::cluster::Operating;
-use node::cluster::Unmoved;
+use node::cluster::ClusterAdmin;
+use node::cluster::TransferError;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
@@ -55,8 +55,8 @@ async fn leader(node: &Node) -> i32 {
 /// Transfers the leadership through any node. A transfer is refused while a replica lags on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
-        match Operating::node(asked.rooms().cluster.clone()).transfer(partition, Some(NodeId(to))).await {
-            Ok(node) | Err(Unmoved::NotNeeded(node)) => {
+        match ClusterAdmin::node(asked.rooms().cluster.clone()).transfer(partition, Some(NodeId(to))).await {
+            Ok(node) | Err(TransferError::NotNeeded(node)) => {
                 assert_eq!(node, NodeId(to));
                 Some(())
             }

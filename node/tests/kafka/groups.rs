@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::client::Client;
 use crate::support::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start, start_three, until};
 use bytes::Bytes;
-use node::access::{GroupId, Permit};
+use node::access::{GroupName, Permit};
 use node::groups::{GroupState, NotRebalanced, Rebalanced};
 use node::metrics::ListenerLabel;
 use wire::kafka::messages::join_group::JoinGroupRequestProtocol;
@@ -290,7 +290,7 @@ async fn offsets_are_deleted_unless_a_member_subscribes_to_their_topic() {
 async fn a_rebalance_on_demand_makes_members_join_again() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
-    let demand = async |dry_run| node.rooms().groups.rebalance_group(Permit::node(GroupId("g")), dry_run).await;
+    let demand = async |dry_run| node.rooms().groups.rebalance_group(Permit::node(GroupName("g")), dry_run).await;
     assert_eq!(demand(false).await, Err(NotRebalanced::Unknown));
     assert_eq!(commits(&mut client, 9, &commit(None, 9, 7, id)).await, 0, "by a client outside of it");
     assert_eq!(demand(false).await, Err(NotRebalanced::Empty));

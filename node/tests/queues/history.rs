@@ -77,7 +77,7 @@ async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest(
     commit_on(&node, "read").await;
     leave_free(&node, 14);
     until_history_is_below(&node, &plain, 1).await;
-    assert_eq!(queues.counts(&waiting).await.unwrap().ready, MESSAGES as u64);
+    assert_eq!(queues.cursors().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 
     assert!(
         queues.trim(&Caller::owner(), &Permit::node(retained.clone()), false).await.unwrap().history_bytes_before

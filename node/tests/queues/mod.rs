@@ -428,6 +428,7 @@ async fn any_node_tells_how_a_queue_stands() {
     publish(&rooms, &queue, numbers(0..10)).await;
     rooms
         .queues
+        .cursors()
         .publish_to(
             Permit::node(queue.clone()),
             says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"),

@@ -28,6 +28,7 @@ async fn a_look_at_messages_takes_none() {
     publish(rooms, &queue, numbers(0..4)).await;
     rooms
         .queues
+        .cursors()
         .publish_to(
             Permit::node(queue.clone()),
             says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"),

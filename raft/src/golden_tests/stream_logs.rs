@@ -8,7 +8,7 @@ mod replay;
 
 use model::Reply;
 use model::machine::{AppendError, AppendReply};
-use model::stream::{Change, Command, IdRefusal, Refusal, Unmet};
+use model::stream::{Change, Command, IdRefusal, StreamRefusal, UnmetCondition};
 
 use replay::{Coverage, Script};
 
@@ -74,32 +74,32 @@ fn stored_logs_give_the_stored_replies_and_rows() {
 
     // The exceptions take a stream of `STREAM_BYTES_MAX`, which is too slow to fill here.
     assert_covers!(coverage.replies.iter().flat_map(refusals), [
-        Refusal::NoCursor,
-        Refusal::Exists,
-        Refusal::TooManyCursors,
-        Refusal::LongName,
-        Refusal::CursorFull,
-        Refusal::LogFull,
-        Refusal::NotOwnTopic,
-        Refusal::Invalid(_),
-        Refusal::Id(IdRefusal::NotGreater),
-        Refusal::Id(IdRefusal::Exhausted),
-        Refusal::Id(IdRefusal::NotOwnTopic),
-        Refusal::Id(IdRefusal::Unmet(Unmet::Duplicate(_))),
-        Refusal::Id(IdRefusal::Unmet(Unmet::Unexpected(_))),
-        Refusal::Id(IdRefusal::Unmet(Unmet::UnexpectedOnce)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::MessagesMax)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::BytesMax)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::PerKeyMax)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::NeedsKey)),
-        Refusal::Id(IdRefusal::Unmet(Unmet::Sealed)),
-    ], except Refusal::StreamFull | Refusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(Unmet::KeysMax)));
+        StreamRefusal::NoCursor,
+        StreamRefusal::Exists,
+        StreamRefusal::TooManyCursors,
+        StreamRefusal::LongName,
+        StreamRefusal::CursorFull,
+        StreamRefusal::LogFull,
+        StreamRefusal::NotOwnTopic,
+        StreamRefusal::Invalid(_),
+        StreamRefusal::Id(IdRefusal::NotGreater),
+        StreamRefusal::Id(IdRefusal::Exhausted),
+        StreamRefusal::Id(IdRefusal::NotOwnTopic),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(_))),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unexpected(_))),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::WrongLastMessageId)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unchecked)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::MessagesMax)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::BytesMax)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::PerKeyMax)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::NeedsKey)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Sealed)),
+    ], except StreamRefusal::StreamFull | StreamRefusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(UnmetCondition::KeysMax)));
 }
 
-fn refusals(reply: &Reply) -> Vec<Refusal> {
+fn refusals(reply: &Reply) -> Vec<StreamRefusal> {
     let of_append = |reply: &AppendReply| match reply {
-        AppendReply::Err(AppendError::Id(refusal)) => Some(Refusal::Id(*refusal)),
+        AppendReply::Err(AppendError::Id(refusal)) => Some(StreamRefusal::Id(*refusal)),
         _ => None,
     };
     match reply {

@@ -5,8 +5,8 @@ use model::machine::Write;
 use model::named::Named;
 use model::stream::{
     Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
-    Keeping, Key, Lease, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, Row, Rules, Run, Start, Take,
-    Terms, Until, Value, Verdict, When,
+    Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RetentionPolicy, Row, Rules,
+    Run, Start, StreamLimits, Take, Terms, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -35,19 +35,19 @@ fn rules(ordered_by: OrderedBy) -> Rules {
 
 fn with_leases() -> Rules {
     let leases = Leases {
-        times_ms: vec![1_000, 30_000],
+        ack_wait_ms: vec![1_000, 30_000],
         pending_max: 300,
         subjects: vec!["orders.>".to_owned()],
         is_cumulative: true,
         expires_ms: Some(5_000),
         pushes_to: Some("inbox.7".to_owned()),
-        note: "note".to_owned(),
+        protocol_config: "note".to_owned(),
     };
     Rules { leases: Some(Box::new(leases)), ..Rules::default() }
 }
 
-pub(super) fn keeping(discard: Discard, until: Until) -> Keeping {
-    Keeping {
+pub(super) fn limits(discard: Discard, retention: RetentionPolicy) -> StreamLimits {
+    StreamLimits {
         version: 2,
         messages: Some(300),
         bytes: Some(1 << 40),
@@ -55,7 +55,7 @@ pub(super) fn keeping(discard: Discard, until: Until) -> Keeping {
         age_ms: Some(60_000),
         window_ms: 120_000,
         discard,
-        until,
+        retention,
         is_indexed: true,
         is_sealed: true,
     }
@@ -70,21 +70,26 @@ fn claim(delivered: When, count: Count) -> Change {
 fn commands() {
     check("4/stream-commands", |golden| {
         pin(golden, "Batch", &Batch(vec![Command::Begin, Command::Begin]));
-        let keep = |discard, until| Command::Keep(Named(keeping(discard, until)));
+        let keep = |discard, retention| Command::Keep(Named(limits(discard, retention)));
         variants!(golden, Command {
             Begin: Command::Begin;
             SetHead: Command::SetHead { head: HEAD, checked: 300 };
             Trim: Command::Trim { before: 300 };
             Remove: Command::Remove(vec![AT]);
             Open: Command::Open { name: name(), token: TOKEN, start: START, rules: Named(Rules::default()) };
-            Change: Command::Change(CursorRef { number: 2, born: 70_000 }, Change::Close);
-            Keep: keep(Discard::Old, Until::Limits), keep(Discard::New, Until::Accepted), keep(Discard::NewPerKey, Until::Unwanted);
+            Change: Command::Change(CursorRef { number: 2, generation: 70_000 }, Change::Close);
+            Keep: keep(Discard::Old, RetentionPolicy::Limits), keep(Discard::New, RetentionPolicy::WorkQueue), keep(Discard::NewPerKey, RetentionPolicy::Interest);
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
         let configure = |ordered_by| Change::Configure(Named(rules(ordered_by)));
-        let verdicts =
-            [Verdict::Accept, Verdict::Reject, Verdict::Release { delay_ms: 300 }, Verdict::Renew, Verdict::Retire];
+        let verdicts = [
+            LeaseVerdict::Accept,
+            LeaseVerdict::Reject,
+            LeaseVerdict::Release { delay_ms: 300 },
+            LeaseVerdict::Renew,
+            LeaseVerdict::Retire,
+        ];
         variants!(golden, Change {
             Close: Change::Close;
             Configure: configure(OrderedBy::Key), configure(OrderedBy::RoutingKey), configure(OrderedBy::Header(name())),
@@ -132,7 +137,7 @@ fn keys() {
 #[test]
 fn values() {
     check("4/stream-values", |golden| {
-        let identity = Identity { name: name(), born: 70_000, token: TOKEN, rules: rules(OrderedBy::Key) };
+        let identity = Identity { name: name(), generation: 70_000, token: TOKEN, rules: rules(OrderedBy::Key) };
         let owner = Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 };
         variants!(golden, Value {
             Head: Value::Head(HEAD);
@@ -145,7 +150,7 @@ fn values() {
             Consumer: Value::Consumer(Consumer { name: name(), seen_ms: NOW, active_ms: Some(NOW - 1) });
             Owner: Value::Owner(owner);
             Set: Value::Set(ackset::Value::Number(300));
-            Keeping: Value::Keeping(Box::new(Named(keeping(Discard::Old, Until::Limits))));
+            Keeping: Value::Keeping(Box::new(Named(limits(Discard::Old, RetentionPolicy::Limits))));
             Block: Value::Block(Block { records: 3, bytes: 300, largest: 200 });
             Indexed: Value::Indexed(Indexed { key: 1 << 127 | 2, bytes: 300 });
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });

@@ -11,7 +11,7 @@ use model::controller::topology::{
 use model::cursor::ackset::Backoff;
 use model::exchange::{ArgValue, Binding, Destination, ExchangeKind, HashOn};
 use model::named::Named;
-use model::stream::{Discard, Until};
+use model::stream::{Discard, RetentionPolicy};
 
 use super::controller::TOPIC;
 use super::{Golden, check, pin, variants};
@@ -79,8 +79,8 @@ pub(super) fn vhost_metadata() -> VhostMetadata {
 }
 
 pub(super) fn subject_stream() -> SubjectStream {
-    let keeping = super::streams::keeping(Discard::Old, Until::Limits);
-    SubjectStream { subjects: vec!["orders.>".to_owned()], keeping, note: "note".to_owned() }
+    let limits = super::streams::limits(Discard::Old, RetentionPolicy::Limits);
+    SubjectStream { subjects: vec!["orders.>".to_owned()], limits, note: "note".to_owned() }
 }
 
 #[test]

@@ -8,12 +8,12 @@ use model::{GroupId, NodeId};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use tokio::task::unconstrained;
 
-use super::Groups;
+use super::RaftGroups;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
 use crate::{Error, Frame, Group};
 
-impl Groups {
+impl RaftGroups {
     /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
     /// call this in the order of arrival.
     ///

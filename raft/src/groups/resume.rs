@@ -14,7 +14,7 @@ use model::pauses::Pauses;
 use model::planted::{self, Bug};
 use tokio::time::sleep;
 
-use super::Groups;
+use super::RaftGroups;
 use crate::Group;
 use crate::sleep::state::Resumed;
 use crate::state_machine::Raft;
@@ -27,9 +27,9 @@ use crate::wire::{Answer, Call, Candidacy};
 /// the same order, but not at the same time.
 const RESUME_WAIT: Duration = Duration::from_secs(2);
 /// The pauses before a voter is asked again, since it may not have opened the group yet.
-const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(25), Duration::from_millis(400));
+const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(25), Duration::from_millis(400));
 
-impl Groups {
+impl RaftGroups {
     /// Ends the doubt about a resumed leader. A leader that lacks entries steps down first.
     pub(super) async fn resume(self, group: Group, resumed: Resumed) {
         if let Some((replica, held)) = self.find_longer(&group, resumed.last).await {
@@ -57,7 +57,7 @@ impl Groups {
         let ballot = Ballot { term: last.term, replica: group.replica(), committed: false };
         let pre_vote = Call::PreVote(Candidacy { candidate: ballot, last: Some(last), transfer: false });
         let mut status = group.status();
-        let mut pauses = PAUSES;
+        let mut pauses = BACKOFF;
         let begun = |now: &Status| now.is_leader || now.term > last.term || now.stopped.is_some();
         status.wait_for(begun).await.ok()?;
         let mut confirmed = BTreeSet::from([group.replica()]);

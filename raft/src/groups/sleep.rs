@@ -12,7 +12,7 @@ use model::{GroupId, ReplicaId};
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Groups;
+use super::RaftGroups;
 use crate::settings::{FOLLOWER_REST, LEADER_REST, RPC_DEADLINE};
 use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::sleep::state::SleepCheck;
@@ -31,7 +31,7 @@ const WOKEN_MAX: usize = 512;
 /// After this time a woken partition stops counting towards `WOKEN_MAX`: it is awake for another reason.
 const WOKEN: Duration = Duration::from_secs(5);
 
-impl Groups {
+impl RaftGroups {
     /// Checks which idle partitions can stop their Raft ticks and which must start them again, given the latest
     /// heartbeats. Call it every 50 ms; while the view is unchanged, sleeping partitions cost nothing. Returns the
     /// number of sleeping partitions.

@@ -50,7 +50,7 @@ mod tests {
 
     use crate::types::{Ballot, Entry, EntryPayload, Members, Position, SetMembers, log_id};
     use crate::wire::{self, Answer, Call, Request};
-    use crate::{Error, Frame, Groups, Kind, Lane, Options, Transport, TransportError};
+    use crate::{Error, Frame, Kind, Lane, Options, RaftGroups, Transport, TransportError};
 
     const GROUP: GroupId = GroupId(1024);
     const SYNC: Duration = Duration::from_millis(20);
@@ -74,14 +74,14 @@ mod tests {
     }
 
     /// A follower with a slow disk. It holds the entries 1 to 9 of term 1, and does not know that any is committed.
-    struct Follower(Groups);
+    struct Follower(RaftGroups);
 
     impl Follower {
         async fn new() -> Self {
             let disk = SimDisk::new(1);
             disk.set_fsync(SYNC, SYNC);
             let (writer, reader) = storage::open(disk.open(), storage::Options::default()).unwrap();
-            let follower = Self(Groups::new(Options::default(), writer, reader, std::sync::Arc::new(Silent)));
+            let follower = Self(RaftGroups::new(Options::default(), writer, reader, std::sync::Arc::new(Silent)));
             follower.0.open(GROUP, Kind::Coordinator, replica(2), Some(vec![replica(1), replica(2)])).await.unwrap();
             follower.append(leader(1), 9).await.unwrap();
             follower

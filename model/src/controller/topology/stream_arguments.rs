@@ -27,7 +27,7 @@ const QUEUE_PREFIXES: [&str; 4] = ["dead-letter-", "delayed-retry-", "ha-", "max
 
 /// What a stream keeps; `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamLimits {
+pub struct RetentionArguments {
     pub age_ms: Option<i64>,
     pub bytes: Option<i64>,
 }
@@ -87,11 +87,11 @@ impl Policy {
 impl Queue {
     /// The limits of a stream. Each that its policy sets wins over the argument. An age that cannot be read is no
     /// limit: a policy may be older than the check of its value.
-    pub fn stream_limits(&self, policy: Option<&Policy>) -> StreamLimits {
+    pub fn stream_limits(&self, policy: Option<&Policy>) -> RetentionArguments {
         let age = |declared: &Option<Args>, name: &str| Some(age_ms(name, declared.as_ref()?.get(name)?).ok());
         let age_by_policy = policy.and_then(|policy| age(&policy.declared, "max-age"));
         let bytes_by_policy = policy.and_then(|policy| policy.definition.max_length_bytes);
-        StreamLimits {
+        RetentionArguments {
             age_ms: age_by_policy.or_else(|| age(&self.spec.declared, MAX_AGE)).flatten(),
             bytes: bytes_by_policy.or(self.spec.arguments.max_length_bytes),
         }

@@ -12,7 +12,7 @@ use crate::controller::Image;
 use crate::controller::placement::Terms;
 use crate::exchange::{Args, Binding, Destination, ExchangeKind};
 use crate::ids::TopicId;
-use crate::stream::Keeping;
+use crate::stream::StreamLimits;
 use crate::{limits, subject};
 
 /// The topic exchange that gets what is published to subjects. It is made on first use, since a longer list of built-in
@@ -23,7 +23,8 @@ pub const SUBJECTS_EXCHANGE: &str = "amq.nats";
 pub struct SubjectStream {
     /// Patterns, none with the word `#`.
     pub subjects: Vec<String>,
-    pub keeping: Keeping,
+    #[serde(rename = "keeping")]
+    pub limits: StreamLimits,
     /// Whatever the door wants to remember.
     pub note: String,
 }
@@ -85,8 +86,8 @@ impl Image {
         if before.as_deref() == Some(&put.stream) {
             return Ok(false);
         }
-        let version = if known.is_some() { before.as_ref().map(|before| before.keeping.version) } else { Some(0) };
-        if version.map(|version| version + 1) != Some(put.stream.keeping.version) {
+        let version = if known.is_some() { before.as_ref().map(|before| before.limits.version) } else { Some(0) };
+        if version.map(|version| version + 1) != Some(put.stream.limits.version) {
             return Err(TopologyError::Precondition(format!("stream '{}' exists, or was changed meanwhile", put.name)));
         }
         self.check_subjects(vhost, &put)?;

@@ -206,14 +206,14 @@ pub enum Reply {
     /// The number of messages that the command changed.
     Changed(u64),
     /// For `Settle`: the number of messages that each settlement changed.
-    Settled(Vec<Result<u64, Refusal>>),
+    Settled(Vec<Result<u64, AckSetRefusal>>),
     /// For `Resolve`: the dead letters of the message.
     Resolved(Vec<DeadLetter>),
 }
 
 /// Why a command, or one settlement, changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum AckSetRefusal {
     /// A range is empty or lies beyond the end of the log.
     #[error("not ranges of offsets of this log")]
     Ranges,

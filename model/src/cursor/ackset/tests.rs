@@ -87,7 +87,7 @@ struct Run {
 }
 
 impl Run {
-    fn apply(&mut self, leader_ts: i64, command: Command) -> (Result<Reply, Refusal>, Vec<Row>) {
+    fn apply(&mut self, leader_ts: i64, command: Command) -> (Result<Reply, AckSetRefusal>, Vec<Row>) {
         let mut rows = Vec::new();
         let result = self.cursor.apply(at(leader_ts), command, &mut rows);
         self.rows.extend(rows.iter().map(|row| (row.key, row.clone())));
@@ -235,10 +235,14 @@ fn the_cursor_state_is_bounded_and_accepts_still_succeed() {
     };
     assert_eq!(run.apply(0, release(1_000)).0, Ok(Reply::Settled(vec![Ok(1_000)])));
     let (refused, rows) = run.apply(0, release(2_000));
-    assert_eq!((refused, rows.len()), (Ok(Reply::Settled(vec![Err(Refusal::Full)])), 1), "but for the counters no row");
+    assert_eq!(
+        (refused, rows.len()),
+        (Ok(Reply::Settled(vec![Err(AckSetRefusal::Full)])), 1),
+        "but for the counters no row"
+    );
     let next = 1 + (1 << 40);
     let facts = (0..2_000).map(|offset| Fact { offset, priority: Some(1), ..Fact::default() }).collect();
-    assert_eq!(run.apply(0, Command::Publish { next, facts }).0, Err(Refusal::Full));
+    assert_eq!(run.apply(0, Command::Publish { next, facts }).0, Err(AckSetRefusal::Full));
     assert_eq!(run.apply(0, Command::Publish { next, facts: vec![] }).0, Ok(Reply::Changed(0)));
     assert!(run.cursor.bytes() <= limits::CURSOR_BYTES_MAX);
     run.apply(0, accept([(0, next)])).0.unwrap();
@@ -252,15 +256,15 @@ fn more_than_a_command_may_say_changes_nothing() {
     let much = Ranges::of([(0, 1 << 17)]);
     let settle = |verdict| Command::Settle(vec![Settlement { verdict, ranges: much.clone() }]);
     let release = run.apply(0, settle(Verdict::Release { counted: true, delay_ms: None })).0;
-    assert_eq!(release, Ok(Reply::Settled(vec![Err(Refusal::TooMany)])));
+    assert_eq!(release, Ok(Reply::Settled(vec![Err(AckSetRefusal::TooMany)])));
     let fact = |offset| Fact { offset, ..Fact::default() };
     let facts = (0..=limits::CURSOR_FACTS_MAX as i64).map(fact).collect();
-    assert_eq!(run.apply(0, Command::Publish { next: 1 << 20, facts }).0, Err(Refusal::TooMany));
+    assert_eq!(run.apply(0, Command::Publish { next: 1 << 20, facts }).0, Err(AckSetRefusal::TooMany));
     let backwards = Command::Publish { next: 0, facts: vec![fact(4), fact(3)] };
-    assert_eq!(run.apply(0, backwards).0, Err(Refusal::Facts));
+    assert_eq!(run.apply(0, backwards).0, Err(AckSetRefusal::Facts));
     let beyond = Command::Publish { next: 0, facts: vec![fact(1 << 20)] };
-    assert_eq!(run.apply(0, beyond).0, Err(Refusal::Facts));
-    assert_eq!(run.apply(0, accept([(0, (1 << 20) + 1)])).0, Ok(Reply::Settled(vec![Err(Refusal::Ranges)])));
+    assert_eq!(run.apply(0, beyond).0, Err(AckSetRefusal::Facts));
+    assert_eq!(run.apply(0, accept([(0, (1 << 20) + 1)])).0, Ok(Reply::Settled(vec![Err(AckSetRefusal::Ranges)])));
     assert_eq!(run.cursor, before);
 }
 

@@ -102,7 +102,7 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
             CursorCommand::Close { cursor: 2 },
         ],
     );
-    let refused = |refusal: Refusal| Err(CursorRefusal::Refused(refusal));
+    let refused = |refusal: AckSetRefusal| Err(CursorRefusal::Refused(refusal));
     let settled = Ok(Reply::Settled(vec![Ok(2)]));
     let said = Ok(Reply::Changed(1));
     let want = [
@@ -110,8 +110,8 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
         Ok(Reply::Changed(5)),
         settled,
         said,
-        refused(Refusal::OutOfRange),
-        refused(Refusal::OutOfRange),
+        refused(AckSetRefusal::OutOfRange),
+        refused(AckSetRefusal::OutOfRange),
         Err(CursorRefusal::NoCursor),
     ];
     assert_eq!(replies, want);
@@ -124,7 +124,7 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
     for cursor in 1..=most {
         assert!(open(&mut log, cursor, Config::default()).is_ok());
     }
-    assert_eq!(open(&mut log, 0, Config::default()), refused(Refusal::TooMany));
+    assert_eq!(open(&mut log, 0, Config::default()), refused(AckSetRefusal::TooMany));
     assert!(open(&mut log, most, Config::default()).is_ok(), "reopening adds no cursor");
 }
 
@@ -483,7 +483,7 @@ impl World {
             }
             Step::Open(cursor, _) if self.is_one_too_many(*cursor) => {
                 let refused = open(&mut self.log, *cursor, Config::default());
-                assert_eq!(refused, Err(CursorRefusal::Refused(Refusal::TooMany)));
+                assert_eq!(refused, Err(CursorRefusal::Refused(AckSetRefusal::TooMany)));
             }
             Step::Open(cursor, config) => {
                 let extent = (self.log.machine.log_start(), self.log.machine.next_offset());

@@ -3,7 +3,7 @@
 use super::*;
 
 fn leased(delivery_limit: Option<u32>) -> Rules {
-    let leases = Leases { times_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() };
+    let leases = Leases { ack_wait_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() };
     Rules { delivery_limit, leases: Some(Box::new(leases)), ..Rules::default() }
 }
 
@@ -19,14 +19,14 @@ impl Log {
         self.change(which, Change::Take(take)).unwrap()
     }
 
-    fn settle(&mut self, which: CursorRef, offset: i64, deliveries: u64, verdict: Verdict) -> u64 {
+    fn settle(&mut self, which: CursorRef, offset: i64, deliveries: u64, verdict: LeaseVerdict) -> u64 {
         self.change(which, Change::Settle(vec![Receipt { offset, deliveries, verdict }])).unwrap()
     }
 }
 
 #[test]
 fn a_message_is_handed_out_again_only_when_its_lease_is_over_and_dies_after_its_last() {
-    let mut log = Log::with(Keeping::default());
+    let mut log = Log::with(StreamLimits::default());
     let cursor = log.open("c", leased(Some(2))).unwrap();
     log.append(1);
     assert_eq!(log.take(cursor, "a", 1), Ok(1));
@@ -38,48 +38,48 @@ fn a_message_is_handed_out_again_only_when_its_lease_is_over_and_dies_after_its_
     log.assert_restores();
 
     log.now += 499;
-    assert_eq!(log.settle(cursor, 0, 2, Verdict::Retire), 0);
+    assert_eq!(log.settle(cursor, 0, 2, LeaseVerdict::Retire), 0);
     log.now += 1;
-    assert_eq!((log.take_again(cursor, 0), log.settle(cursor, 0, 2, Verdict::Retire)), (0, 1));
+    assert_eq!((log.take_again(cursor, 0), log.settle(cursor, 0, 2, LeaseVerdict::Retire)), (0, 1));
     assert_eq!((log.view(cursor).pending, log.view(cursor).dead), (0, 1));
     log.assert_restores();
 }
 
 #[test]
 fn a_late_verdict_may_end_a_message_but_does_not_touch_a_later_lease() {
-    let mut log = Log::with(Keeping::default());
+    let mut log = Log::with(StreamLimits::default());
     let cursor = log.open("c", leased(None)).unwrap();
     log.append(1);
     log.take(cursor, "a", 1).unwrap();
-    log.settle(cursor, 0, 1, Verdict::Release { delay_ms: 0 });
+    log.settle(cursor, 0, 1, LeaseVerdict::Release { delay_ms: 0 });
     assert_eq!(log.take_again(cursor, 0), 1);
 
-    log.settle(cursor, 0, 1, Verdict::Release { delay_ms: 0 });
+    log.settle(cursor, 0, 1, LeaseVerdict::Release { delay_ms: 0 });
     assert_eq!(log.due(cursor), [0; 0]);
-    log.settle(cursor, 0, 1, Verdict::Accept);
+    log.settle(cursor, 0, 1, LeaseVerdict::Accept);
     assert_eq!(log.view(cursor).pending, 0);
 }
 
 #[test]
 fn a_work_queue_keeps_what_its_cursor_passes_over() {
-    let mut log = Log::with(Keeping { until: Until::Accepted, ..Keeping::default() });
+    let mut log = Log::with(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
     let cursor = log.open("c", leased(None)).unwrap();
     log.append(3);
     log.change(cursor, Change::Skip(Ranges::of([(0, 1)]))).unwrap();
     assert_eq!(log.take(cursor, "a", 2), Ok(2));
-    log.settle(cursor, 2, 1, Verdict::Accept);
+    log.settle(cursor, 2, 1, LeaseVerdict::Accept);
     assert_eq!(log.kept(), [0, 1]);
     log.assert_restores();
 }
 
 #[test]
 fn a_record_stays_while_a_cursor_wants_it() {
-    let mut log = Log::with(Keeping { until: Until::Unwanted, ..Keeping::default() });
+    let mut log = Log::with(StreamLimits { retention: RetentionPolicy::Interest, ..StreamLimits::default() });
     let [first, second] = ["first", "second"].map(|name| log.open(name, leased(None)).unwrap());
     log.append(2);
     for cursor in [first, second] {
         assert_eq!((log.take(cursor, "a", 1), log.kept()), (Ok(1), vec![0, 1]));
-        log.settle(cursor, 0, 1, Verdict::Accept);
+        log.settle(cursor, 0, 1, LeaseVerdict::Accept);
     }
     assert_eq!(log.kept(), [1]);
     log.assert_restores();
@@ -93,14 +93,14 @@ fn a_record_stays_while_a_cursor_wants_it() {
 
 #[test]
 fn a_job_that_is_acknowledged_after_its_death_leaves_the_work_queue() {
-    let mut log = Log::with(Keeping { until: Until::Accepted, ..Keeping::default() });
+    let mut log = Log::with(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
     let cursor = log.open("c", leased(Some(1))).unwrap();
     log.append(2);
     log.take(cursor, "a", 2).unwrap();
     log.now += 100;
-    assert_eq!([0, 1].map(|offset| log.settle(cursor, offset, 1, Verdict::Retire)), [1, 1]);
+    assert_eq!([0, 1].map(|offset| log.settle(cursor, offset, 1, LeaseVerdict::Retire)), [1, 1]);
 
-    log.settle(cursor, 1, 1, Verdict::Accept);
+    log.settle(cursor, 1, 1, LeaseVerdict::Accept);
     assert_eq!((log.kept(), log.view(cursor).revivable), (vec![0], 1));
     log.assert_restores();
 }

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::http::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ApiError;
 
 const USERS: &str = "there is no such page: users have no limits, and users and permissions are set one by one";
 pub const PARAMETERS: &str = "there are no parameters: Flotilla has no shovels, federation or other plugins";
@@ -13,13 +13,13 @@ pub const LIMITS: &str = "a virtual host has no limits of its own: set limits.co
 pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the same keys in an ordinary policy";
 
 /// Answers every path under `/api` that has no route.
-pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, Refusal> {
+pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, ApiError> {
     let segments: Vec<&str> = uri.path().split('/').skip(2).collect();
     let (is_list, reason) = match segments.as_slice() {
         ["users" | "user-limits" | "permissions" | "topic-permissions", ..] => {
             // Clients take a 404 to DELETE for success, and would believe that a user is locked out.
             let status = if method.is_safe() { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
-            return Err(Refusal::new(status, USERS));
+            return Err(ApiError::new(status, USERS));
         }
         ["vhost-limits", rest @ ..] => (rest.len() <= 1, LIMITS),
         ["operator-policies", rest @ ..] => (rest.len() <= 1, OPERATOR_POLICIES),
@@ -27,15 +27,15 @@ pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, Refusal> {
         ["federation-links" | "shovels", rest @ ..] => (rest.len() <= 1, PARAMETERS),
         ["global-parameters" | "extensions", rest @ ..] => (rest.is_empty(), PARAMETERS),
         ["deprecated-features"] | ["deprecated-features", "used"] => (true, "no feature is deprecated"),
-        _ => return Err(Refusal::new(StatusCode::NOT_FOUND, format!("Flotilla has no page {}.", uri.path()))),
+        _ => return Err(ApiError::new(StatusCode::NOT_FOUND, format!("Flotilla has no page {}.", uri.path()))),
     };
     match method {
         Method::GET | Method::HEAD if is_list => Ok(Json(json!([]))),
-        Method::PUT | Method::POST => Err(Refusal::bad_request(reason)),
-        _ => Err(Refusal::new(StatusCode::NOT_FOUND, reason)),
+        Method::PUT | Method::POST => Err(ApiError::bad_request(reason)),
+        _ => Err(ApiError::new(StatusCode::NOT_FOUND, reason)),
     }
 }
 
-pub async fn method(method: Method, uri: Uri) -> Refusal {
-    Refusal::new(StatusCode::METHOD_NOT_ALLOWED, format!("The page {} does not take {method}.", uri.path()))
+pub async fn method(method: Method, uri: Uri) -> ApiError {
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, format!("The page {} does not take {method}.", uri.path()))
 }

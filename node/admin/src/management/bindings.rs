@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 
 use super::fields::{Fields, with_undefined};
 use super::request::{Named, Scope};
-use super::{Refusal, exchanges};
+use super::{ApiError, exchanges};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
@@ -40,11 +40,11 @@ pub struct Ends {
 
 impl Ends {
     /// A binding between these ends, without key and arguments.
-    fn binding(&self) -> Result<BindingReport, Refusal> {
+    fn binding(&self) -> Result<BindingReport, ApiError> {
         let destination_type = match self.kind.as_str() {
             "q" => DestinationKind::Queue,
             "e" => DestinationKind::Exchange,
-            _ => return Err(Refusal::not_found()),
+            _ => return Err(ApiError::not_found()),
         };
         Ok(BindingReport {
             vhost: self.vhost.clone(),
@@ -56,17 +56,17 @@ impl Ends {
         })
     }
 
-    fn all(&self, rooms: &Rooms) -> Result<Vec<BindingReport>, Refusal> {
+    fn all(&self, rooms: &Rooms) -> Result<Vec<BindingReport>, ApiError> {
         let Binding { source, destination, .. } = self.binding()?.into();
         Ok(select(rooms, &self.vhost, Some(&source), Some(&destination)))
     }
 
     /// Also matches the unescaped routing key, which scripts use to name a binding.
-    fn one(&self, rooms: &Rooms) -> Result<BindingReport, Refusal> {
+    fn one(&self, rooms: &Rooms) -> Result<BindingReport, ApiError> {
         let all = self.all(rooms)?;
         let unescaped = || all.iter().find(|binding| with_arguments(&binding.key, binding) == self.key);
         let found = all.iter().find(|binding| properties_key(binding) == self.key).or_else(unescaped);
-        found.cloned().ok_or_else(Refusal::not_found)
+        found.cloned().ok_or_else(ApiError::not_found)
     }
 }
 
@@ -75,12 +75,12 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     views(vhosts.flat_map(|vhost| select(&rooms, &vhost, None, None)))
 }
 
-pub async fn from_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+pub async fn from_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
     let exchange = exchanges::find(&rooms, named)?;
     Ok(views(select(&rooms, &exchange.vhost, Some(&exchange.name), None)))
 }
 
-pub async fn to_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+pub async fn to_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
     let exchange = exchanges::find(&rooms, named)?;
     Ok(views(select(&rooms, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
 }
@@ -90,11 +90,11 @@ pub async fn to_queue(State(rooms): State<Rooms>, _: Scope, Path(queue): Path<Na
     views(select(&rooms, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
 }
 
-pub async fn between(State(rooms): State<Rooms>, _: Scope, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
+pub async fn between(State(rooms): State<Rooms>, _: Scope, Path(ends): Path<Ends>) -> Result<Json<Value>, ApiError> {
     Ok(views(ends.all(&rooms)?))
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<Json<Value>, ApiError> {
     Ok(Json(view(ends.one(&rooms)?)))
 }
 
@@ -104,7 +104,7 @@ pub async fn bind(
     Extension(caller): Extension<Caller>,
     Path(ends): Path<Ends>,
     body: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     let mut fields = Fields::of_body(&body)?;
     let key = fields.text("routing_key")?.unwrap_or_default();
     let binding = BindingReport { key, arguments: fields.table("arguments")?, ..ends.binding()? };
@@ -117,7 +117,7 @@ pub async fn unbind(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(ends): Path<Ends>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     rooms.queues.unbind(&caller, &ends.vhost, ends.one(&rooms)?.into()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -9,7 +9,7 @@ use node_core::rooms::Rooms;
 use serde_json::{Map, Value, json};
 
 use super::request::Scope;
-use super::{Refusal, connections, node_name};
+use super::{ApiError, connections, node_name};
 use crate::gathered::GatheredJson;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
@@ -23,18 +23,22 @@ pub async fn of_connection(
     State(rooms): State<Rooms>,
     scope: Scope,
     Path(name): Path<String>,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     connections::find(&rooms, &scope, &name).await?;
     Ok(Json(views(&rooms.queues.cursors().channels(None).await, |connection| connection.name == name).into()))
 }
 
-pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(wanted): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn one(
+    State(rooms): State<Rooms>,
+    scope: Scope,
+    Path(wanted): Path<String>,
+) -> Result<Json<Value>, ApiError> {
     let all = rooms.queues.cursors().channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| {
         name(connection, channel) == wanted && scope.has(&connection.vhost)
     };
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
-    let (connection, channel) = found.ok_or_else(Refusal::not_found)?;
+    let (connection, channel) = found.ok_or_else(ApiError::not_found)?;
     let mut view = view(connection, channel);
     view["consumer_details"] = consumer_views(&rooms, &all, is_wanted).into();
     Ok(Json(view))

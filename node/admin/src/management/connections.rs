@@ -12,7 +12,7 @@ use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::request::Scope;
-use super::{Refusal, node_name};
+use super::{ApiError, node_name};
 use crate::gathered::GatheredJson;
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
@@ -29,18 +29,18 @@ async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) ->
     GatheredJson(Gathered { rows, lacks: all.lacks })
 }
 
-pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
 }
 
-pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, Refusal> {
+pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, ApiError> {
     rooms
         .cluster
         .connections()
         .await
         .into_iter()
         .find(|connection| connection.name == name && scope.has(&connection.vhost))
-        .ok_or_else(Refusal::not_found)
+        .ok_or_else(ApiError::not_found)
 }
 
 pub async fn close(
@@ -48,9 +48,9 @@ pub async fn close(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     headers: HeaderMap,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let closed = rooms.cluster.operated_by(&caller)?.close_connection(&name, reason(&headers)).await;
-    if closed { Ok(StatusCode::NO_CONTENT) } else { Err(Refusal::not_found()) }
+    if closed { Ok(StatusCode::NO_CONTENT) } else { Err(ApiError::not_found()) }
 }
 
 pub async fn close_of_user(
@@ -58,7 +58,7 @@ pub async fn close_of_user(
     Extension(caller): Extension<Caller>,
     Path(user): Path<String>,
     headers: HeaderMap,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let cluster = rooms.cluster.operated_by(&caller)?;
     for connection in rooms.cluster.connections().await {
         if connection.user == user {

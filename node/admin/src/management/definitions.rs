@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::{Caller, Need};
+use node_core::access::{Caller, RequiredAccess};
 use node_core::queues::{DestinationKind, RABBITMQ_VERSION};
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use super::{bindings, exchanges, policies, users, vhosts};
 
 /// Exclusive queues and their bindings are left out: they end with their connection.
 pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Json<Value> {
-    let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, Need::SEE_SECURITY).is_ok();
+    let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, RequiredAccess::SEE_SECURITY).is_ok();
     let users = if has_users { users::definitions(&rooms) } else { json!([]) };
     let grants = |of| if has_users { Which::default().views(&rooms, of) } else { Vec::new() };
     let mut queues = rooms.queues.queue_declarations();

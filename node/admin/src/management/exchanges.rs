@@ -9,7 +9,7 @@ use node_core::queues::ExchangeReport;
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ApiError;
 use super::fields::{Fields, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 
@@ -21,7 +21,7 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     Json(all.iter().map(view).map(with_undefined).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
     Ok(Json(with_undefined(view(&find(&rooms, named)?))))
 }
 
@@ -30,7 +30,7 @@ pub async fn declare(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let mut fields = Fields::of_body(&body)?;
     let existed = rooms.queues.exchange(&vhost, &name).is_some();
     let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
@@ -43,17 +43,17 @@ pub async fn delete(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(conditions): Query<Conditions>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     rooms.queues.delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The exchange that a path names.
-pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, Refusal> {
+pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, ApiError> {
     if real_name(&name).is_empty() && rooms.queues.has_vhost(&vhost) {
         return Ok(default_exchange(vhost));
     }
-    let exchange = rooms.queues.exchange(&vhost, &name).ok_or_else(Refusal::not_found)?;
+    let exchange = rooms.queues.exchange(&vhost, &name).ok_or_else(ApiError::not_found)?;
     Ok(ExchangeReport::of(&vhost, &exchange))
 }
 

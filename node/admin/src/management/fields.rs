@@ -13,7 +13,7 @@ use node_core::queues::{
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::Refusal;
+use super::ApiError;
 use super::request::read;
 
 pub const QUEUE_TYPE: &str = "x-queue-type";
@@ -64,7 +64,7 @@ impl Fields {
     }
 
     /// The body of a request, which may be empty.
-    pub fn of_body(body: &[u8]) -> Result<Self, Refusal> {
+    pub fn of_body(body: &[u8]) -> Result<Self, ApiError> {
         if body.is_empty() { Ok(Self::default()) } else { Ok(Self::of("body", read(body)?)?) }
     }
 

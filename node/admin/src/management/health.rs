@@ -10,7 +10,7 @@ use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::request::Scope;
-use super::{Refusal, node_name};
+use super::{ApiError, node_name};
 
 type Answer = (StatusCode, Json<Value>);
 
@@ -57,8 +57,8 @@ pub async fn ready(State(rooms): State<Rooms>) -> Answer {
 }
 
 /// Readiness, under the path that the oldest clients use.
-pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, Refusal> {
-    if state.queues.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(Refusal::not_found()) }
+pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, ApiError> {
+    if state.queues.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(ApiError::not_found()) }
 }
 
 /// Whether this node has room for another client.

@@ -17,7 +17,7 @@ use futures::stream::{self, StreamExt};
 use model::controller::security::{Grant, Security, SecurityChange};
 use model::controller::{self, TopologyCommand};
 use model::limits::USERS_MAX;
-use node_core::access::{Caller, Need, check_expressions};
+use node_core::access::{Caller, RequiredAccess, check_expressions};
 use node_core::cluster::NotSecured;
 use node_core::queues::TopologyFailure;
 use node_core::rooms::Rooms;
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use self::document::{Document, Row, Wanted};
 use self::report::{Kind, Label, Report, Stage};
 use super::request::{Scope, switch};
-use super::{Refusal, users};
+use super::{ApiError, users};
 
 /// New queues that have no leader yet. Each keeps its Raft timers running for some seconds more, and too many of them
 /// make nodes miss heartbeats. With few at once the import slows down as soon as elections do.
@@ -79,7 +79,7 @@ pub async fn post(
     scope: Scope,
     Query(options): Query<Options>,
     body: Bytes,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     let mut running = imports.running.lock().await;
     running.join_next().await;
 
@@ -106,7 +106,7 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
     Json(imports.report.borrow().clone())
 }
 
-async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, Refusal> {
+async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
     let mut draft = rooms.queues.draft_topology().await?;
     let Document { rows, mut report, .. } = document;
     let mut steps = Vec::new();
@@ -117,7 +117,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
         // Policies are the first rows but for the virtual hosts.
         if label.kind == Kind::Policy {
             if Instant::now() >= until {
-                return Err(Refusal::bad_request("The policies take too long to check: send them in parts."));
+                return Err(ApiError::bad_request("The policies take too long to check: send them in parts."));
             }
             tokio::task::yield_now().await;
         }
@@ -142,7 +142,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     for queue in draft.newly_limited(&rooms.image()) {
         report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
     }
-    if rooms.access.allows(caller, Need::ADMINISTER).is_err() {
+    if rooms.access.allows(caller, RequiredAccess::ADMINISTER).is_err() {
         for label in users.drain(..).map(|(label, _)| label).chain(grants.drain(..).map(|(label, _)| label)) {
             let why =
                 format!("only an administrator's import takes {}s: log in as a user with the role admin", label.kind);

@@ -13,7 +13,7 @@ use regex::RegexBuilder;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ApiError;
 use super::request::read_within;
 use crate::INCOMPLETE;
 
@@ -46,7 +46,7 @@ pub struct Paging {
 }
 
 /// Applies the query to the response of a GET.
-pub async fn shape(Query(paging): Query<Paging>, request: Request, next: Next) -> Result<Response, Refusal> {
+pub async fn shape(Query(paging): Query<Paging>, request: Request, next: Next) -> Result<Response, ApiError> {
     let Paging { page, sort, sort_reverse, columns, .. } = &paging;
     let is_asked = page.is_some() || sort.is_some() || sort_reverse.is_some() || columns.is_some();
     let applies = is_asked && request.method() == Method::GET;
@@ -79,19 +79,19 @@ fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
 }
 
 impl Paging {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), ApiError> {
         let columns = self.columns.as_deref().unwrap_or_default().split(',');
         if columns.clone().count() > COLUMNS_MAX {
-            return Err(Refusal::bad_request(format!("a query may name {COLUMNS_MAX} columns")));
+            return Err(ApiError::bad_request(format!("a query may name {COLUMNS_MAX} columns")));
         }
         if columns.chain(self.name.as_deref()).chain(self.sort.as_deref()).any(|text| text.len() > TEXT_BYTES_MAX) {
-            return Err(Refusal::bad_request(format!("name, sort and each column may have {TEXT_BYTES_MAX} bytes")));
+            return Err(ApiError::bad_request(format!("name, sort and each column may have {TEXT_BYTES_MAX} bytes")));
         }
         Ok(())
     }
 
     /// The page of `rows`; all of them, bare, if no page is asked for.
-    fn of(&self, mut rows: Vec<Value>) -> Result<Json<Value>, Refusal> {
+    fn of(&self, mut rows: Vec<Value>) -> Result<Json<Value>, ApiError> {
         if let Some(sort) = &self.sort {
             rows.sort_by(|one, other| compare(field(one, sort), field(other, sort)));
         }
@@ -106,7 +106,7 @@ impl Paging {
         let filtered = rows.len();
         let pages = rows.len().div_ceil(size).max(1);
         if !(1..=pages).contains(&page) {
-            return Err(Refusal::bad_request(format!("page out of range: there are {pages}")));
+            return Err(ApiError::bad_request(format!("page out of range: there are {pages}")));
         }
         let items: Vec<Value> = rows.into_iter().skip((page - 1) * size).take(size).map(narrowed).collect();
         Ok(Json(json!({
@@ -126,14 +126,14 @@ impl Paging {
         kept
     }
 
-    fn filtered(&self, mut rows: Vec<Value>) -> Result<Vec<Value>, Refusal> {
+    fn filtered(&self, mut rows: Vec<Value>) -> Result<Vec<Value>, ApiError> {
         let Some(name) = self.name.as_deref().filter(|name| !name.is_empty()) else { return Ok(rows) };
         let pattern = match self.use_regex.as_deref() {
             Some("true") => name.to_owned(),
             _ => regex::escape(name),
         };
         let pattern = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(REGEX_BYTES_MAX).build();
-        let pattern = pattern.map_err(|error| Refusal::bad_request(error.to_string()))?;
+        let pattern = pattern.map_err(|error| ApiError::bad_request(error.to_string()))?;
         rows.retain(|row| row["name"].as_str().is_some_and(|name| pattern.is_match(name)));
         Ok(rows)
     }

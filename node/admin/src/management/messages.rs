@@ -16,8 +16,8 @@ use node_core::base::message::fields::properties_view;
 use node_core::base::message::properties;
 use node_core::base::message::unpacker::Unpacker;
 use node_core::base::message::{Content, view};
-use node_core::queues::publication::{NotConfirmed, PublishRequest, Published, Unpublishable};
-use node_core::queues::{ConsumeError, Got, PublishError};
+use node_core::queues::publication::{InvalidMessage, NotConfirmed, PublishOutcome, PublishRequest};
+use node_core::queues::{ConsumeError, GetResult, PublishError};
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use wire::amqp::ReplyCode;
 
 use super::request::{Named, read};
-use super::{Refusal, exchanges};
+use super::{ApiError, exchanges};
 
 /// Messages of one answer.
 const GET_MAX: usize = 1_000;
@@ -85,23 +85,23 @@ pub async fn publish(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     let Outgoing { routing_key, properties, payload, payload_encoding } = read(&bytes)?;
     let body = match payload_encoding {
-        Encoding::Base64 => STANDARD.decode(payload).map_err(|error| Refusal::bad_request(error.to_string()))?,
+        Encoding::Base64 => STANDARD.decode(payload).map_err(|error| ApiError::bad_request(error.to_string()))?,
         Encoding::String | Encoding::Auto => payload.into_bytes(),
     };
-    let properties = properties::read(&properties).map_err(|error| Refusal::bad_request(error.to_string()))?;
+    let properties = properties::read(&properties).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let request =
         PublishRequest::new(&caller, &vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
 
     let published = rooms.queues.admit(request)?.route().await?.send().await?;
-    Ok(Json(json!({ "routed": matches!(published, Published::Routed) })))
+    Ok(Json(json!({ "routed": matches!(published, PublishOutcome::Routed) })))
 }
 
-impl From<Unpublishable> for Refusal {
-    fn from(error: Unpublishable) -> Self {
-        if let Unpublishable::Forbidden(forbidden) = error {
+impl From<InvalidMessage> for ApiError {
+    fn from(error: InvalidMessage) -> Self {
+        if let InvalidMessage::Forbidden(forbidden) = error {
             return forbidden.into();
         }
         match error.reply_code() {
@@ -112,7 +112,7 @@ impl From<Unpublishable> for Refusal {
     }
 }
 
-impl From<NotConfirmed> for Refusal {
+impl From<NotConfirmed> for ApiError {
     fn from(error: NotConfirmed) -> Self {
         match error {
             NotConfirmed::Queue { error: PublishError::Unavailable(why), .. } => Self::unavailable(why),
@@ -129,10 +129,10 @@ pub async fn get(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
-    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
-    let count = number(&count)?.ok_or_else(|| Refusal::bad_request("count is missing"))?.min(GET_MAX);
+    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    let count = number(&count)?.ok_or_else(|| ApiError::bad_request("count is missing"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
 
     // Hold all messages until the end: the next get would return a requeued one.
@@ -169,21 +169,21 @@ pub async fn purge(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
-) -> Result<StatusCode, Refusal> {
-    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
+) -> Result<StatusCode, ApiError> {
+    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     rooms.queues.cursors().purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn refused(error: ConsumeError) -> Refusal {
+fn refused(error: ConsumeError) -> ApiError {
     match error {
-        ConsumeError::NotFound => Refusal::not_found(),
-        ConsumeError::Exclusive | ConsumeError::Stream => Refusal::bad_request(error.to_string()),
-        ConsumeError::Unavailable(why) => Refusal::unavailable(why),
+        ConsumeError::NotFound => ApiError::not_found(),
+        ConsumeError::Exclusive | ConsumeError::Stream => ApiError::bad_request(error.to_string()),
+        ConsumeError::Unavailable(why) => ApiError::unavailable(why),
     }
 }
 
-fn row(got: &Got, content: &Content, encoding: Encoding, truncate: Option<usize>) -> Value {
+fn row(got: &GetResult, content: &Content, encoding: Encoding, truncate: Option<usize>) -> Value {
     let body = &content.body[..truncate.unwrap_or(usize::MAX).min(content.body.len())];
     let text = view::text(body).filter(|_| encoding != Encoding::Base64);
     let (payload, encoding) =
@@ -200,13 +200,13 @@ fn row(got: &Got, content: &Content, encoding: Encoding, truncate: Option<usize>
 }
 
 /// Reads a count from a number or a string; `None` if the value is absent.
-fn number(value: &Value) -> Result<Option<usize>, Refusal> {
+fn number(value: &Value) -> Result<Option<usize>, ApiError> {
     let number = match value {
         Value::Null => return Ok(None),
         Value::String(text) => text.parse().ok(),
         other => other.as_u64().and_then(|number| usize::try_from(number).ok()),
     };
-    number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{value} is no count")))
+    number.map(Some).ok_or_else(|| ApiError::bad_request(format!("{value} is no count")))
 }
 
 #[cfg(test)]

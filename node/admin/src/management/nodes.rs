@@ -7,7 +7,7 @@ use node_core::queues::RABBITMQ_VERSION;
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
-use super::{Refusal, node_name};
+use super::{ApiError, node_name};
 
 /// The parts of a RabbitMQ node's memory that Flotilla does not have. rabbitmqadmin v2 needs each of them.
 const ERLANG_PARTS: [&str; 24] = [
@@ -41,12 +41,12 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
     Json(rooms.cluster.nodes_with_state().await.iter().map(|node| view(&rooms, node)).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     Ok(Json(view(&rooms, &find(&rooms, &name).await?)))
 }
 
 /// All memory counts as `other_system`. Telegraf reports nothing of a node without this page.
-pub async fn memory(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn memory(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let resident = find(&rooms, &name).await?.state.and_then(|state| state.memory_bytes);
     Ok(Json(json!({ "memory": resident.map(breakdown) })))
 }
@@ -60,14 +60,14 @@ fn breakdown(resident: u64) -> Value {
     parts
 }
 
-async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, Refusal> {
+async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, ApiError> {
     rooms
         .cluster
         .nodes_with_state()
         .await
         .into_iter()
         .find(|node| node_name(node.id) == name)
-        .ok_or_else(Refusal::not_found)
+        .ok_or_else(ApiError::not_found)
 }
 
 fn view(rooms: &Rooms, node: &NodeReport) -> Value {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::queues::Totals;
 use super::request::Scope;
-use super::{Refusal, node_name};
+use super::{ApiError, node_name};
 
 /// The flags of RabbitMQ that are shown as enabled, each with its reason: the feature works, or a client does not start
 /// without the flag.
@@ -101,11 +101,11 @@ pub async fn feature_flags() -> Json<Value> {
 }
 
 /// Succeeds for the flags that are enabled anyway.
-pub async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode, Refusal> {
+pub async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     if FEATURE_FLAGS.iter().any(|(flag, _)| *flag == name) {
         return Ok(StatusCode::NO_CONTENT);
     }
-    Err(Refusal::bad_request(format!("Flotilla has no feature flag '{name}'.")))
+    Err(ApiError::bad_request(format!("Flotilla has no feature flag '{name}'.")))
 }
 
 /// The user that has logged in. One of `amqp.users` is shown as an administrator, since tools look for that tag.

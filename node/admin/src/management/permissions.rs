@@ -13,7 +13,7 @@ use node_core::rooms::Rooms;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ApiError;
 use super::fields::Fields;
 use super::request::declared;
 
@@ -49,10 +49,10 @@ impl Which {
     }
 
     /// Like `views`, but a user or a virtual host that does not exist is a page that does not.
-    fn page(&self, rooms: &Rooms, of: Of) -> Result<Vec<Value>, Refusal> {
+    fn page(&self, rooms: &Rooms, of: Of) -> Result<Vec<Value>, ApiError> {
         let has_user = self.user.as_ref().is_none_or(|user| rooms.access.principal(user).is_some());
         let has_vhost = self.vhost.as_ref().is_none_or(|vhost| rooms.queues.has_vhost(vhost));
-        if has_user && has_vhost { Ok(self.views(rooms, of)) } else { Err(Refusal::not_found()) }
+        if has_user && has_vhost { Ok(self.views(rooms, of)) } else { Err(ApiError::not_found()) }
     }
 }
 
@@ -73,20 +73,20 @@ pub fn read(user: String, vhost: String, of: Of, fields: &mut Fields) -> Result<
     Ok(Grant { place, configure, write: fields.required("write")?, read: fields.required("read")? })
 }
 
-pub async fn list(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
+pub async fn list(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
     which.page(&rooms, Of::Names).map(Json)
 }
 
-pub async fn list_topics(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
+pub async fn list_topics(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
     which.page(&rooms, Of::Topics).map(Json)
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Value>, Refusal> {
-    which.views(&rooms, Of::Names).pop().map(Json).ok_or_else(Refusal::not_found)
+pub async fn one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Value>, ApiError> {
+    which.views(&rooms, Of::Names).pop().map(Json).ok_or_else(ApiError::not_found)
 }
 
-pub async fn topics_of_one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, Refusal> {
-    Some(which.views(&rooms, Of::Topics)).filter(|views| !views.is_empty()).map(Json).ok_or_else(Refusal::not_found)
+pub async fn topics_of_one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
+    Some(which.views(&rooms, Of::Topics)).filter(|views| !views.is_empty()).map(Json).ok_or_else(ApiError::not_found)
 }
 
 pub async fn set(
@@ -94,7 +94,7 @@ pub async fn set(
     Extension(caller): Extension<Caller>,
     Path((vhost, user)): Path<(String, String)>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     put(&rooms, &caller, read(user, vhost, Of::Names, &mut Fields::of_body(&body)?)?).await
 }
 
@@ -103,17 +103,17 @@ pub async fn set_topic(
     Extension(caller): Extension<Caller>,
     Path((vhost, user)): Path<(String, String)>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     put(&rooms, &caller, read(user, vhost, Of::Topics, &mut Fields::of_body(&body)?)?).await
 }
 
-async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode, Refusal> {
+async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode, ApiError> {
     let GrantPlace { user, vhost, exchange } = &grant.place;
     let existed = rooms.image().security().rules.grant(user, vhost, exchange.as_deref()).is_some();
     match rooms.cluster.secure_one(caller, SecurityChange::PutGrant(grant)).await {
         Ok(_lagging) => Ok(declared(existed)),
         // RabbitMQ answers 400 also for a user or a virtual host that does not exist.
-        Err(NotSecured::Refused(refused)) => Err(Refusal::bad_request(refused.message)),
+        Err(NotSecured::Refused(refused)) => Err(ApiError::bad_request(refused.message)),
         Err(other) => Err(other.into()),
     }
 }
@@ -122,7 +122,7 @@ pub async fn delete(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(which): Path<Which>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     remove(&rooms, &caller, &which, Of::Names).await
 }
 
@@ -130,16 +130,16 @@ pub async fn delete_topics(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(which): Path<Which>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     remove(&rooms, &caller, &which, Of::Topics).await
 }
 
 /// Clients take a 404 for success, so only an image that the controller has confirmed may lack the grant.
-async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, Refusal> {
-    let unconfirmed = || Refusal::unavailable("the controller does not answer".to_owned());
+async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, ApiError> {
+    let unconfirmed = || ApiError::unavailable("the controller does not answer".to_owned());
     let grants = which.select(&*rooms.confirmed_image().await.ok_or_else(unconfirmed)?, of);
     if grants.is_empty() {
-        return Err(Refusal::not_found());
+        return Err(ApiError::not_found());
     }
     let changes = grants.iter().map(|grant| SecurityChange::RemoveGrant(grant.place.clone())).collect();
     rooms.cluster.secure_all(caller, changes).await?;

@@ -8,7 +8,7 @@ use node_core::access::Caller;
 use node_core::queues::PolicyDeclaration;
 use node_core::rooms::Rooms;
 
-use super::Refusal;
+use super::ApiError;
 use super::fields::Fields;
 use super::request::{Named, Scope, declared};
 
@@ -20,9 +20,9 @@ pub async fn one(
     State(rooms): State<Rooms>,
     scope: Scope,
     Path(named): Path<Named>,
-) -> Result<Json<PolicyDeclaration>, Refusal> {
+) -> Result<Json<PolicyDeclaration>, ApiError> {
     let found = within(&rooms, &scope).into_iter().find(|policy| policy.name == named.name);
-    found.map(Json).ok_or_else(Refusal::not_found)
+    found.map(Json).ok_or_else(ApiError::not_found)
 }
 
 pub async fn set(
@@ -30,8 +30,8 @@ pub async fn set(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
-    let existed = rooms.image().topology.vhost(&vhost).ok_or_else(Refusal::not_found)?.policies.contains_key(&*name);
+) -> Result<StatusCode, ApiError> {
+    let existed = rooms.image().topology.vhost(&vhost).ok_or_else(ApiError::not_found)?.policies.contains_key(&*name);
     rooms.queues.set_policy(&caller, Fields::of_body(&body)?.policy(vhost, name)?).await?;
     Ok(declared(existed))
 }
@@ -40,7 +40,7 @@ pub async fn delete(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(named): Path<Named>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     rooms.queues.drop_policy(&caller, &named.vhost, &named.name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::fields::{Fields, QUEUE_TYPE, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
-use super::{Refusal, channels, node_name};
+use super::{ApiError, channels, node_name};
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     let queues = rooms.queues.queue_reports().await;
@@ -28,8 +28,8 @@ pub async fn detailed(rooms: State<Rooms>, mut scope: Scope) -> Json<Value> {
     list(rooms, scope).await
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, Refusal> {
-    let queue = rooms.queues.queue(&named.vhost, &named.name).ok_or_else(Refusal::not_found)?;
+pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
+    let queue = rooms.queues.queue(&named.vhost, &named.name).ok_or_else(ApiError::not_found)?;
     let (report, consumers) =
         tokio::join!(rooms.queues.queue_report(&queue), channels::consumers_of(&rooms, queue.partition_group));
     let mut view = view(&rooms, &report);
@@ -42,7 +42,7 @@ pub async fn declare(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let existed = rooms.queues.queue(&vhost, &name).is_some();
     rooms.queues.declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
     Ok(declared(existed))
@@ -53,18 +53,18 @@ pub async fn delete(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     if !if_unused && !if_empty {
         rooms.queues.delete_queue(&caller, &vhost, &name).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
 
-    let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(Refusal::not_found)?;
+    let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     match rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await {
         Ok(_ready) => Ok(StatusCode::NO_CONTENT),
         Err(NotDeleted::Topology(failure)) => Err(failure.into()),
-        Err(NotDeleted::Uncounted(error)) => Err(Refusal::unavailable(error.to_string())),
-        Err(unmet) => Err(Refusal::bad_request(unmet.to_string())),
+        Err(NotDeleted::Uncounted(error)) => Err(ApiError::unavailable(error.to_string())),
+        Err(unmet) => Err(ApiError::bad_request(unmet.to_string())),
     }
 }
 

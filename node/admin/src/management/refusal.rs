@@ -16,12 +16,12 @@ const REJECTION_BYTES_MAX: usize = 4 << 10;
 
 /// Why a request fails.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct ApiError {
     status: StatusCode,
     reason: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         Self { status, reason: reason.into() }
     }
@@ -43,7 +43,7 @@ impl Refusal {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let error = match self.status {
             StatusCode::NOT_FOUND => "Object Not Found",
@@ -57,7 +57,7 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl From<TopologyError> for Refusal {
+impl From<TopologyError> for ApiError {
     fn from(error: TopologyError) -> Self {
         match error {
             TopologyError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, error.to_string()),
@@ -66,29 +66,31 @@ impl From<TopologyError> for Refusal {
     }
 }
 
-impl From<access::Refusal> for Refusal {
-    fn from(refusal: access::Refusal) -> Self {
+impl From<access::AccessError> for ApiError {
+    fn from(refusal: access::AccessError) -> Self {
         match refusal {
-            access::Refusal::LoginRequired | access::Refusal::WrongLogin => Self::new(refusal.status(), "Login failed"),
-            access::Refusal::Role(_) => Self::new(StatusCode::UNAUTHORIZED, refusal.to_string()),
+            access::AccessError::LoginRequired | access::AccessError::WrongLogin => {
+                Self::new(refusal.status(), "Login failed")
+            }
+            access::AccessError::Role(_) => Self::new(StatusCode::UNAUTHORIZED, refusal.to_string()),
             _ => Self::new(refusal.status(), refusal.to_string()),
         }
     }
 }
 
-impl From<access::Forbidden> for Refusal {
+impl From<access::Forbidden> for ApiError {
     fn from(forbidden: access::Forbidden) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, forbidden.to_string())
     }
 }
 
-impl From<controller::Error> for Refusal {
+impl From<controller::Error> for ApiError {
     fn from(refused: controller::Error) -> Self {
         if refused.code == Code::ResourceNotFound { Self::not_found() } else { Self::bad_request(refused.message) }
     }
 }
 
-impl From<NotSecured> for Refusal {
+impl From<NotSecured> for ApiError {
     fn from(why: NotSecured) -> Self {
         match why {
             NotSecured::Access(refusal) => refusal.into(),
@@ -98,7 +100,7 @@ impl From<NotSecured> for Refusal {
     }
 }
 
-impl From<TopologyFailure> for Refusal {
+impl From<TopologyFailure> for ApiError {
     fn from(failure: TopologyFailure) -> Self {
         match failure {
             TopologyFailure::Refused(error) => error.into(),
@@ -108,7 +110,7 @@ impl From<TopologyFailure> for Refusal {
     }
 }
 
-/// Turns the plain text with which axum rejects a path, a query or a body into a [`Refusal`].
+/// Turns the plain text with which axum rejects a path, a query or a body into a [`ApiError`].
 pub async fn from_rejection(response: Response) -> Response {
     let status = response.status();
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
@@ -117,8 +119,8 @@ pub async fn from_rejection(response: Response) -> Response {
     }
     if status == StatusCode::PAYLOAD_TOO_LARGE {
         let reason = format!("The request has more than {} MiB: send it in parts.", super::BODY_BYTES_MAX >> 20);
-        return Refusal::new(status, reason).into_response();
+        return ApiError::new(status, reason).into_response();
     }
     let text = to_bytes(response.into_body(), REJECTION_BYTES_MAX).await.unwrap_or_default();
-    Refusal::new(status, String::from_utf8_lossy(&text)).into_response()
+    ApiError::new(status, String::from_utf8_lossy(&text)).into_response()
 }

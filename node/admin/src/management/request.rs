@@ -15,7 +15,7 @@ use node_core::rooms::Rooms;
 use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
-use super::Refusal;
+use super::ApiError;
 use crate::json;
 
 /// The path of a queue, an exchange or a policy.
@@ -43,14 +43,14 @@ impl Scope {
 }
 
 impl FromRequestParts<Rooms> for Scope {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, rooms: &Rooms) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, rooms: &Rooms) -> Result<Self, ApiError> {
         let path = Path::<InVhost>::from_request_parts(parts, rooms).await;
-        let Path(InVhost { vhost }) = path.map_err(|rejection| Refusal::bad_request(rejection.body_text()))?;
-        let caller = parts.extensions.get::<Caller>().ok_or(access::Refusal::Unsure)?;
+        let Path(InVhost { vhost }) = path.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
+        let caller = parts.extensions.get::<Caller>().ok_or(access::AccessError::Unsure)?;
         let named = match &vhost {
-            Some(vhost) if !rooms.queues.has_vhost(vhost) => return Err(Refusal::not_found()),
+            Some(vhost) if !rooms.queues.has_vhost(vhost) => return Err(ApiError::not_found()),
             Some(vhost) => vec![vhost.clone()],
             None => rooms.queues.vhosts(),
         };
@@ -66,7 +66,7 @@ pub async fn within_vhost(
     Path(InVhost { vhost }): Path<InVhost>,
     request: Request,
     next: Next,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     if let Some(vhost) = &vhost {
         rooms.access.authorize(&caller, Describe, Resource::vhost(vhost))?;
     }
@@ -94,18 +94,18 @@ pub fn switch<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
 }
 
 /// Reads a body as JSON whatever its content type is, as RabbitMQ does.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     read_within(body, json::REQUEST_BYTES_MAX)
 }
 
 /// Like [`read`], for a body whose parsed values may take `bytes_max`.
-pub fn read_within<T: DeserializeOwned>(body: &[u8], bytes_max: usize) -> Result<T, Refusal> {
-    let text = text::decode(body).map_err(|error| Refusal::bad_request(error.to_string()))?;
+pub fn read_within<T: DeserializeOwned>(body: &[u8], bytes_max: usize) -> Result<T, ApiError> {
+    let text = text::decode(body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let checked = json::check(text.as_bytes(), bytes_max);
-    checked.map_err(|error| Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+    checked.map_err(|error| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
 
     let read = Json::from_bytes(text.as_bytes());
-    read.map(|Json(read)| read).map_err(|rejection| Refusal::bad_request(rejection.body_text()))
+    read.map(|Json(read)| read).map_err(|rejection| ApiError::bad_request(rejection.body_text()))
 }
 
 /// The status of a successful PUT.

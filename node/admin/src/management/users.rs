@@ -13,7 +13,7 @@ use node_core::access::{Caller, passwords};
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
-use super::Refusal;
+use super::ApiError;
 use super::fields::{Fields, invalid};
 use super::request::declared;
 
@@ -44,8 +44,8 @@ pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
     )
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
-    rooms.image().security().users.get(&name).map(|user| Json(view(&name, user))).ok_or_else(Refusal::not_found)
+pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    rooms.image().security().users.get(&name).map(|user| Json(view(&name, user))).ok_or_else(ApiError::not_found)
 }
 
 fn view(name: &str, user: &User) -> Value {
@@ -63,7 +63,7 @@ pub async fn set(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let existed = rooms.access.principal(&name).is_some();
     let change = Wanted::read(name, &mut Fields::of_body(&body)?)?.change().await?;
     rooms.cluster.secure_one(&caller, change).await?;
@@ -74,7 +74,7 @@ pub async fn delete(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     rooms.cluster.secure_one(&caller, SecurityChange::RemoveUser(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::fields::{Fields, UNDEFINED};
 use super::queues::Totals;
 use super::request::{Scope, declared};
-use super::{Refusal, node_name};
+use super::{ApiError, node_name};
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     let all_stats = rooms.queues.cursors().all_queue_stats().await;
@@ -25,9 +25,9 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     Json(visible.map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, Refusal> {
+pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let vhost =
-        rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(Refusal::not_found)?;
+        rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(ApiError::not_found)?;
     Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.cursors().all_queue_stats().await)))
 }
 
@@ -36,7 +36,7 @@ pub async fn declare(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let existed = rooms.queues.has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
         Some(metadata) => rooms.queues.describe_vhost(&caller, &name, metadata).await?,
@@ -49,7 +49,7 @@ pub async fn delete(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     rooms.queues.drop_vhost(&caller, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::controller::topology::Requeue;
 use model::cursor::ackset::{Reason, Verdict};
 use model::planted::{self, Bug};
-use node_core::base::trace::{Operation, Traced};
+use node_core::base::trace::{Traced, TracedOperation};
 use node_core::queues::Subscription;
 use wire::amqp::method::basic;
 
@@ -47,7 +47,7 @@ impl Held {
     fn settle_traced_as(&self, verdict: Verdict, result: &'static str) {
         self.subscription.settle(self.offset, verdict);
         if let Some(traced) = &self.traced {
-            traced.log(Operation { op: "settle", offset: Some(self.offset), result });
+            traced.log(TracedOperation { op: "settle", offset: Some(self.offset), result });
         }
     }
 }

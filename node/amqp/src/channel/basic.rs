@@ -8,7 +8,7 @@ use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
 use node_core::cluster::ConsumerReport;
 use node_core::queues::replies::PSEUDO_QUEUE;
-use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, Got};
+use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, GetResult};
 use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
 use wire::amqp::method::basic::{self, Method};
@@ -124,7 +124,7 @@ impl Channel {
         loop {
             let got = self.session.rooms().queues.cursors().get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
-            let Some(Got { delivered, remaining, subscription }) = got else {
+            let Some(GetResult { delivered, remaining, subscription }) = got else {
                 self.put(basic::GetEmpty {});
                 return Ok(());
             };

@@ -10,7 +10,7 @@ use model::controller::topology::Queue;
 use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
 use node_core::base::message::Content;
-use node_core::base::trace::{Operation, Traced, age_ms};
+use node_core::base::trace::{Traced, TracedOperation, age_ms};
 use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 use tokio::sync::mpsc;
 use wire::amqp::method::basic;
@@ -239,7 +239,7 @@ pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Optio
     let traced = rooms.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
     let result = if message.redelivered { "delivered again" } else { "delivered" };
     let age_ms = age_ms(&message.record, rooms.clock().wall_ms());
-    traced.log_after(Operation { op: "deliver", offset: Some(message.offset), result }, age_ms);
+    traced.log_after(TracedOperation { op: "deliver", offset: Some(message.offset), result }, age_ms);
     Some(Box::new(traced))
 }
 

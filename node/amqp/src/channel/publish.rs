@@ -3,8 +3,10 @@
 
 use futures::future::FutureExt;
 use node_core::base::message::Content;
-use node_core::listening::Held;
-use node_core::queues::publication::{NotConfirmed, Publication, PublishRequest, Published, Routing, Unpublishable};
+use node_core::listening::RequestPermit;
+use node_core::queues::publication::{
+    InvalidMessage, NotConfirmed, Publication, PublishOutcome, PublishRequest, Routing,
+};
 use tokio::time::Instant;
 use wire::amqp::method::basic;
 use wire::amqp::{ReplyCode, ShortStr};
@@ -26,7 +28,7 @@ struct Terms {
     number: Option<u64>,
     bytes: usize,
     mandatory: bool,
-    held: Held,
+    held: RequestPermit,
 }
 
 impl Publishing {
@@ -107,7 +109,7 @@ impl Channel {
             let is_safe = outcome.is_ok();
             let is_full = outcome.as_ref().is_err_and(NotConfirmed::is_full);
             let returned = match outcome {
-                Ok(Published::Unroutable(content)) if mandatory => Some(content),
+                Ok(PublishOutcome::Unroutable(content)) if mandatory => Some(content),
                 _ => None,
             };
             Sent { number, bytes, since, is_safe, is_full, returned }
@@ -127,8 +129,8 @@ impl Channel {
     }
 }
 
-impl From<Unpublishable> for Failure {
-    fn from(error: Unpublishable) -> Self {
+impl From<InvalidMessage> for Failure {
+    fn from(error: InvalidMessage) -> Self {
         Self::new(error.reply_code(), error.to_string())
     }
 }

@@ -2,7 +2,7 @@
 //! address bypass all queues and arrive at most once, while its channel is open.
 
 use node_core::base::message::Content;
-use node_core::queues::replies::{ADDRESS_PREFIX, Address, Mailbox, PSEUDO_QUEUE, Replied, Reply};
+use node_core::queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
 use wire::amqp::ShortStr;
 use wire::amqp::method::{basic, queue};
 
@@ -47,8 +47,8 @@ impl Channel {
     /// Declares nothing: only checks that the requester's mailbox exists.
     pub(super) async fn declare_replies(&mut self, declare: &queue::Declare) -> Result<()> {
         let name = declare.queue.clone();
-        let is_there = match Address::in_routing_key(&name) {
-            Some(address) => self.session.rooms().queues.reply(address, None).await == Replied::Taken,
+        let is_there = match ReplyAddress::in_routing_key(&name) {
+            Some(address) => self.session.rooms().queues.reply(address, None).await == ReplyOutcome::Taken,
             None => *name == *PSEUDO_QUEUE.as_bytes(),
         };
         if !is_there {

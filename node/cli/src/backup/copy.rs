@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use futures::future::try_join_all;
 use indicatif::ProgressBar;
 use model::{GroupId, NodeId};
-use node_core::backup::{Error, Folder, Indexes, LeftOut, Manifest, Part};
+use node_core::backup::{BackupFile, BackupFolder, Error, Indexes, LeftOut, Manifest};
 use raft::backup::Frame;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +30,7 @@ pub enum OnLoss {
 }
 
 enum Outcome {
-    Copied(Part),
+    Copied(BackupFile),
     /// The group's topic was deleted meanwhile.
     Deleted,
     Lost(anyhow::Error),
@@ -45,13 +45,13 @@ struct Replica {
 
 struct Copier<'a> {
     session: &'a Session,
-    folder: &'a Folder,
+    folder: &'a BackupFolder,
     bar: ProgressBar,
     on_loss: OnLoss,
 }
 
 /// Writes the file of each group. A failure of the folder is an [`Error`].
-pub async fn all(session: &Session, plan: &Plan, folder: &Folder, on_loss: OnLoss) -> anyhow::Result<Manifest> {
+pub async fn all(session: &Session, plan: &Plan, folder: &BackupFolder, on_loss: OnLoss) -> anyhow::Result<Manifest> {
     let bar = terminal::bytes_bar("copying", plan.sources.iter().map(|source| source.bytes).sum())?;
     let copier = Copier { session, folder, bar, on_loss };
     let shares = session.nodes.addresses.keys().map(|node| copier.share_of(*node, plan));
@@ -152,7 +152,7 @@ impl Copier<'_> {
     }
 
     /// `None` if the group's topic was deleted meanwhile.
-    async fn replica(&self, source: &Source, replica: Replica) -> anyhow::Result<Option<Part>> {
+    async fn replica(&self, source: &Source, replica: Replica) -> anyhow::Result<Option<BackupFile>> {
         let mut file = self.folder.write_part(source.group)?;
         let mut next = replica.indexes.first;
         while next <= replica.indexes.last {

@@ -14,7 +14,7 @@ use super::load::Load;
 use super::meter::Meter;
 use super::report::Report;
 use super::{Topic, produce};
-use crate::client::{Backoff, Client, Error, Fetched, PATIENCE, Position};
+use crate::client::{Backoff, COMMAND_TIMEOUT, Client, Error, Fetched, Position};
 use crate::client_of;
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -85,7 +85,7 @@ async fn ends(client: &Client, topics: &[Topic]) -> Result<Arc<Vec<Position>>, E
 
 /// The end of a partition; its leader may not know it yet.
 pub async fn end(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
-    let mut backoff = Backoff::new(PATIENCE);
+    let mut backoff = Backoff::new(COMMAND_TIMEOUT);
     loop {
         match client.offset(topic, partition, SeekTo::End).await {
             Err(error) if error.is_retriable() => backoff.pause(error).await?,

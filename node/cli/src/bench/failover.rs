@@ -25,7 +25,7 @@ use crate::dev::{Event, Fleet, Order};
 /// Requests of each client that may wait for a leader, so that the dead node's partitions do not hold up the others.
 const IN_FLIGHT_MIN: u32 = 5_000;
 /// A round that takes longer failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 /// The pause between a node's return and the next kill, in which its replicas catch up.
 const REST: Duration = Duration::from_secs(4);
@@ -128,7 +128,7 @@ async fn one_round(
         }
     };
     let times = tokio::select! {
-        times = timeout(PATIENCE, back) => times.context("partitions stand still")?,
+        times = timeout(ROUND_TIMEOUT, back) => times.context("partitions stand still")?,
         error = flow.failure() => return Err(error),
     };
     expect(fleet, |event| matches!(event, Event::Killed { .. })).await?;
@@ -138,7 +138,7 @@ async fn one_round(
 }
 
 async fn expect(fleet: &mut Fleet, wanted: impl Fn(&Event) -> bool) -> anyhow::Result<()> {
-    match timeout(PATIENCE, fleet.next()).await.context("a node does not come back")? {
+    match timeout(ROUND_TIMEOUT, fleet.next()).await.context("a node does not come back")? {
         Some(event) if wanted(&event) => Ok(()),
         event => bail!("unexpected: {event:?}"),
     }

@@ -11,7 +11,7 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::{Backoff, Client, Error, PATIENCE, text};
+use super::{Backoff, COMMAND_TIMEOUT, Client, Error, text};
 
 /// Most bytes one batch may unpack to.
 pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
@@ -81,7 +81,7 @@ impl Client {
 
     /// Like [`Self::offset`], but retries through elections. An offset outside the log becomes the nearer end.
     pub async fn await_offset(&self, topic: &str, partition: i32, start: SeekTo) -> Result<i64, Error> {
-        let mut backoff = Backoff::new(PATIENCE * 2);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT * 2);
         let mut find = async |start| loop {
             match self.offset(topic, partition, start).await {
                 Err(error) if error.is_retriable() => {

@@ -13,7 +13,7 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::{Backoff, Client, Connection, Error, PATIENCE, text};
+use super::{Backoff, COMMAND_TIMEOUT, Client, Connection, Error, text};
 
 /// Offsets of one topic by partition.
 pub type Offsets = BTreeMap<i32, i64>;
@@ -22,7 +22,7 @@ impl Client {
     /// A connection to the node that coordinates a group.
     pub async fn coordinator(&self, group: &str) -> Result<Arc<Connection>, Error> {
         let request = FindCoordinatorRequest { coordinator_keys: vec![text(group)], ..Default::default() };
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             let found = async {
                 self.metadata(Some(&[]), false).await?;
@@ -46,7 +46,7 @@ impl Client {
         request: &Q,
         read: impl Fn(Q::Response) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             match self.coordinator(group).await?.call(request).await.and_then(&read) {
                 Err(error) if error.is_retriable() => backoff.pause(error).await?,

@@ -17,8 +17,8 @@ use crate::client::{Client, Error, Position, Producer};
 const TOPIC: &str = "__flotilla_load";
 const PARTITIONS: i32 = 6;
 const PAUSE: Duration = Duration::from_millis(20);
-const END_PATIENCE: Duration = Duration::from_secs(2);
-const PATIENCE: Duration = Duration::from_secs(60);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs until dropped.
 pub struct Checker {
@@ -62,14 +62,14 @@ impl Checker {
     /// time, and gives the last line.
     pub async fn end(self) -> String {
         with(&self.tally, |tally| tally.ending = true);
-        let deadline = Instant::now() + END_PATIENCE;
+        let deadline = Instant::now() + END_TIMEOUT;
         while Instant::now() < deadline && !with(&self.tally, |tally| tally.open.is_empty()) {
             sleep(PAUSE).await;
         }
         let report = self.report();
         let Self { client, mut tasks, .. } = self;
         tasks.shutdown().await;
-        tokio::time::timeout(END_PATIENCE, client.delete_topic(TOPIC)).await.ok();
+        tokio::time::timeout(END_TIMEOUT, client.delete_topic(TOPIC)).await.ok();
         report
     }
 
@@ -111,7 +111,7 @@ async fn run(client: Client, bootstrap: String, tally: Arc<Mutex<Tally>>) -> Res
 }
 
 async fn write(client: Client, partition: i32, tally: Arc<Mutex<Tally>>) -> Result<(), Error> {
-    let mut producer = Producer::new(client, PATIENCE).await?;
+    let mut producer = Producer::new(client, RETRY_TIMEOUT).await?;
     let clock = SystemClock::new();
     let mut last = Instant::now();
     for number in 0u64.. {

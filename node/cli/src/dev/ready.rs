@@ -17,7 +17,7 @@ use crate::client::{Backoff, Client, Error, Position, Producer};
 use crate::{get, output};
 
 const POLL: Duration = Duration::from_millis(15);
-const PATIENCE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Kafka's rule makes names that start with two underscores look internal.
 pub const PROBE_TOPIC: &str = "__flotilla_probe";
 
@@ -33,12 +33,12 @@ pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let started = Instant::now();
     let all = futures::future::join_all(admins.iter().map(|admin| node(admin)));
     let are_ready = tokio::select! {
-        waited = tokio::time::timeout(PATIENCE, all) => waited.is_ok(),
+        waited = tokio::time::timeout(READY_TIMEOUT, all) => waited.is_ok(),
         () = secret_is_missed(admins) => bail!("this cluster requires logins: give its nodes --set cluster.secret=..."),
     };
     check_members(admins).await?;
     if !are_ready {
-        bail!("not every node was ready within {} s{}", PATIENCE.as_secs(), reasons(admins).await);
+        bail!("not every node was ready within {} s{}", READY_TIMEOUT.as_secs(), reasons(admins).await);
     }
     if is_closed(&admins.join(",")).await {
         output::note("this cluster requires TLS or logins: its nodes are ready, and no probe or load is sent");
@@ -98,7 +98,7 @@ async fn probe(client: &Client, nodes: usize) -> anyhow::Result<()> {
     client.partitions(PROBE_TOPIC, false).await.or_else(ignore_unknown).context("find its leader")?;
     let clock = SystemClock::new();
     let value = format!("probe of {}", clock.wall_ms());
-    let mut producer = Producer::new(client.clone(), PATIENCE).await.context("take a producer id")?;
+    let mut producer = Producer::new(client.clone(), READY_TIMEOUT).await.context("take a producer id")?;
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(clock.wall_ms(), None, Some(value.as_bytes()));
     let offset = producer.send(PROBE_TOPIC, 0, batch).await.context("produce")?;
@@ -116,7 +116,7 @@ fn ignore_unknown(error: Error) -> Result<Vec<i32>, Error> {
 async fn read_back(client: &Client, offset: i64) -> Result<Vec<u8>, Error> {
     let mut position = Position { topic: PROBE_TOPIC.to_owned(), partition: 0, offset };
     position.offset = client.offset(PROBE_TOPIC, 0, SeekTo::Offset(offset)).await?;
-    let mut backoff = Backoff::new(PATIENCE);
+    let mut backoff = Backoff::new(READY_TIMEOUT);
     loop {
         let outcome = client.fetch(std::slice::from_ref(&position), Duration::from_millis(200)).await;
         let error = match outcome {

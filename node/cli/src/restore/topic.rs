@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
-use node_core::backup::{Expired, Folder, LeftOut, Manifest};
+use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
 use node_core::seams::{Clock, SystemClock};
 use serde_json::json;
 use wire::compression::Compression;
@@ -18,7 +18,7 @@ use wire::kafka::ErrorCode;
 use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 
 use super::{Options, SOON_MS, verify};
-use crate::client::{Backoff, Client, ConfigChange, Error, PATIENCE, Producer, UNPACKED_BYTES_MAX};
+use crate::client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
 use crate::client_of;
 use crate::{output, terminal};
 
@@ -42,7 +42,7 @@ const RECORD_FRAME_BYTES: usize = 36;
 
 /// A topic in a backup.
 struct Saved {
-    folder: Folder,
+    folder: BackupFolder,
     manifest: Manifest,
     image: Arc<Image>,
     topic: Arc<Topic>,
@@ -59,7 +59,7 @@ struct Target {
 }
 
 pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
-    let saved = Saved::open(Folder(options.backup.clone()), name)?;
+    let saved = Saved::open(BackupFolder(options.backup.clone()), name)?;
     let target = Target::plan(options, &saved).await?;
     verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
 
@@ -90,8 +90,8 @@ pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
 }
 
 /// Says before the first record what will differ from the topic in the backup.
-fn warn(saved: &Saved, target: &Target, expired: Option<&Expired>) {
-    if let Some(Expired { retention_ms, records, .. }) = expired {
+fn warn(saved: &Saved, target: &Target, expired: Option<&ExpiredRecords>) {
+    if let Some(ExpiredRecords { retention_ms, records, .. }) = expired {
         output::warn(format!(
             "topic {} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
              --keep-expired keeps them",
@@ -111,7 +111,7 @@ fn warn(saved: &Saved, target: &Target, expired: Option<&Expired>) {
 }
 
 impl Saved {
-    fn open(folder: Folder, name: &str) -> anyhow::Result<Self> {
+    fn open(folder: BackupFolder, name: &str) -> anyhow::Result<Self> {
         let manifest = folder.manifest()?;
         verify(&folder, &manifest, |group| group == GroupId::CONTROLLER)?;
         let image = ControllerMachine::restore(folder.controller()?.1).image();
@@ -214,7 +214,7 @@ impl Target {
     async fn fill(&self, saved: &Saved) -> anyhow::Result<u64> {
         let parts = || saved.manifest.parts.iter().filter(|(group, _)| saved.has(**group));
         let mut loader = Loader {
-            producer: Producer::new(self.client.clone(), 2 * PATIENCE).await?,
+            producer: Producer::new(self.client.clone(), 2 * COMMAND_TIMEOUT).await?,
             target: self,
             batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
             bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
@@ -241,7 +241,7 @@ impl Target {
     }
 
     async fn alter(&self, changes: &[ConfigChange]) -> Result<(), Error> {
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             match self.client.alter_topic(&self.name, changes).await {
                 Err(error) if error.is_retriable() => backoff.pause(error).await?,
@@ -261,7 +261,7 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     /// Copies the records of `group` to the partition `index`, and returns their number.
-    async fn partition(&mut self, folder: &Folder, group: GroupId, index: i32) -> anyhow::Result<u64> {
+    async fn partition(&mut self, folder: &BackupFolder, group: GroupId, index: i32) -> anyhow::Result<u64> {
         let mut replay = folder.replay(group)?;
         let mut records = 0;
         let mut open = BatchBuilder::new(Compression::None);
@@ -293,7 +293,7 @@ impl Loader<'_> {
             return Ok(());
         }
 
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(COMMAND_TIMEOUT);
         loop {
             match self.producer.send(&self.target.name, index, batch.clone()).await {
                 Err(error @ Error::Code { code: ErrorCode::MessageTooLarge, .. }) => {

@@ -1,7 +1,7 @@
 //! Resets, rebalances and deletes consumer groups.
 
 use maud::html;
-use node_core::access::{Delete, GroupId, Read};
+use node_core::access::{Delete, GroupName, Read};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::Reset;
 
@@ -72,7 +72,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
     let members = request
         .rooms
         .groups
-        .rebalance_group(request.authorize(Read, GroupId(&id))?, !request.is_confirmed())
+        .rebalance_group(request.authorize(Read, GroupName(&id))?, !request.is_confirmed())
         .await?
         .before
         .members;
@@ -84,7 +84,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
 }
 
 async fn delete(request: &Request) -> Result<Step> {
-    let id = request.authorize(Delete, GroupId(request.text("group")))?;
+    let id = request.authorize(Delete, GroupName(request.text("group")))?;
     let group = request.rooms.groups.delete_group(id, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])));

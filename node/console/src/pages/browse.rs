@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{FOLLOWED_MAX, Filter, Search, Towards};
+use node_core::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
 
 use crate::failure::Result;
 use crate::frame::Page;
@@ -51,7 +51,7 @@ pub async fn search(request: &Request) -> Result<Page> {
 
 /// The newest records, or those beside a place.
 async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
-    let (towards, place) = turn(request).unwrap_or((Towards::Older, ""));
+    let (towards, place) = turn(request).unwrap_or((BrowseDirection::Older, ""));
     let page = request.rooms.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
         span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", the newest first." }
@@ -69,16 +69,16 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
 }
 
 /// The side and the place that a link named Older or Newer asks for.
-pub fn turn(request: &Request) -> Option<(Towards, &str)> {
-    let older = request.given("older").map(|place| (Towards::Older, place));
-    older.or(request.given("newer").map(|place| (Towards::Newer, place)))
+pub fn turn(request: &Request) -> Option<(BrowseDirection, &str)> {
+    let older = request.given("older").map(|place| (BrowseDirection::Older, place));
+    older.or(request.given("newer").map(|place| (BrowseDirection::Newer, place)))
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
 async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
     let from = if request.given("from").is_some() { request.position("from")? } else { Whence::At(SeekTo::Start) };
     let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
-    let filter = Filter { key, header, value };
+    let filter = RecordFilter { key, header, value };
     let mut search = Search::new(topic.clone(), request.number("partition")?, from, filter, request.text("resume"))?;
 
     let before = request.number::<u32>("found")?.unwrap_or(0) as usize;

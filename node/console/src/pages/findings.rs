@@ -1,7 +1,7 @@
 //! What needs attention: findings and backlogs, the gravest first, and those of one kind folded into one row.
 
 use maud::{Markup, html};
-use node_core::monitor::{Backlog, Finding, Kind, Severity};
+use node_core::monitor::{Backlog, Finding, FindingKind, Severity};
 
 use crate::request::Request;
 use crate::text::{count, counted, duration, node_url, sentence, url};
@@ -75,7 +75,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
 }
 
 /// The tone and the noun of a kind's severity.
-fn look(kind: Kind) -> (&'static str, &'static str) {
+fn look(kind: FindingKind) -> (&'static str, &'static str) {
     match kind.severity {
         Severity::Problem => ("bad", "problem"),
         Severity::Warning => ("warn", "warning"),
@@ -84,7 +84,7 @@ fn look(kind: Kind) -> (&'static str, &'static str) {
 }
 
 impl Item<'_> {
-    fn kind(self) -> Kind {
+    fn kind(self) -> FindingKind {
         match self {
             Self::Finding(finding) => finding.kind(),
             Self::Backlog(backlog) => backlog.kind(),

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use node_core::base::Gathered;
 use node_core::groups::{ConsumerGroup, PartitionLag};
-use node_core::monitor::{Lag, Subject, lags_by_member};
+use node_core::monitor::{ChartTarget, Lag, lags_by_member};
 
 use crate::failure::Result;
 use crate::frame::Page;
@@ -51,7 +51,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let group = request.group().await?;
-    let charts = history(request, Subject::Group(group.group.clone()), "Lag").await;
+    let charts = history(request, ChartTarget::Group(group.group.clone()), "Lag").await;
     let lag = Lag::of(&group.partitions);
     let body = html! {
         (figures(&[

@@ -1,7 +1,7 @@
 //! The first page: what is wrong and what to do about it, rates, nodes, and the largest backlogs.
 
 use maud::{Markup, html};
-use node_core::monitor::{Lag, Subject, Survey};
+use node_core::monitor::{ChartTarget, Lag, Survey};
 
 use super::{connect, findings, nodes};
 use crate::failure::Result;
@@ -15,7 +15,8 @@ use crate::widgets::{button, card, incomplete, lag_cells, link, numbers, queue_l
 const LARGEST: usize = 5;
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let (survey, charts) = tokio::join!(request.rooms.monitor.survey(), history(request, Subject::Cluster, "Backlog"));
+    let (survey, charts) =
+        tokio::join!(request.rooms.monitor.survey(), history(request, ChartTarget::Cluster, "Backlog"));
     let is_empty = request.rooms.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let body = html! {
         @if survey.findings.is_empty() && survey.backlogs.is_empty() {

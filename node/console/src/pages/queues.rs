@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use model::controller::topology::Queue;
 use model::exchange::Destination;
 use node_core::access::Read;
-use node_core::monitor::Subject;
+use node_core::monitor::ChartTarget;
 use node_core::queues::{
-    ArgumentsOf, CursorView, MessageView, PeekState, QueueConsumer, QueueReport, QueueStats, STREAM_IN_NAME_ONLY,
+    ArgumentsOf, MessageView, PeekState, QueueConsumer, QueueCursorView, QueueReport, QueueStats, STREAM_IN_NAME_ONLY,
 };
 
 use crate::failure::Result;
@@ -82,7 +82,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     }
 
     let from = request.number("from")?.unwrap_or(0);
-    let permit = request.rooms.access.offer(&request.caller, Read, queue.clone());
+    let permit = request.rooms.access.authorize_quietly(&request.caller, Read, queue.clone());
     let cursor = async {
         match &permit {
             Some(queue) => request.rooms.queues.cursors().cursor_with_records(queue, from, MESSAGES + 1).await,
@@ -93,7 +93,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         request.rooms.queues.queue_report(&queue),
         cursor,
         request.rooms.queues.cursors().consumers(&queue),
-        history(request, Subject::Queue(queue.partition_group), "Backlog"),
+        history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let mut targets = Vec::new();
     if report.stats.is_some_and(|stats| stats.dead.all() > 0) {
@@ -139,7 +139,7 @@ async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
         request.rooms.queues.queue_report(queue),
         request.rooms.queues.cursors().consumers(queue),
-        history(request, Subject::Queue(queue.partition_group), "Backlog"),
+        history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
     let body = html! {
@@ -190,7 +190,7 @@ fn redrive(queue: &Queue) -> Markup {
     html! { a.button.primary href={ (queue_url("redrive", queue)) "&step=plan" } { "Redrive" } }
 }
 
-fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[QueueConsumer]) -> Markup {
+fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers: &[QueueConsumer]) -> Markup {
     let rows = html! {
         @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
             @let state = STATES[peeked.state as usize];
@@ -223,7 +223,7 @@ fn messages(request: &Request, topic: &str, cursor: &CursorView, consumers: &[Qu
     card("Messages", body)
 }
 
-fn consumer_table(request: &Request, cursor: Option<&CursorView>, consumers: &[QueueConsumer]) -> Markup {
+fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers: &[QueueConsumer]) -> Markup {
     let held = |key| cursor?.held_by(key);
     let mut listing = Listing::new(request, "consumers", ["Tag", "Client", "#Holds"]);
     let consumers = listing.page(consumers, |it| [Key::text(&it.tag), Key::text(&it.client), Key::known(held(it.key))]);

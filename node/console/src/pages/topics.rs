@@ -8,7 +8,7 @@ use model::controller::{Partition, Source, Topic};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::ConsumerGroup;
 use node_core::log::LogState;
-use node_core::monitor::{Lag, Subject};
+use node_core::monitor::{ChartTarget, Lag};
 
 use crate::failure::Result;
 use crate::frame::Page;
@@ -103,7 +103,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let image = request.rooms.image();
     let queue = image.queue_of_topic(topic.id);
     let (charts, partitions, groups, named, stats) = tokio::join!(
-        history(request, Subject::of_topic(&image, topic.id), "Backlog"),
+        history(request, ChartTarget::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
         request.rooms.groups.gather_groups(),
         request.rooms.queues.cursors().gather_cursors(&request.caller, Some(&topic)),

@@ -2,7 +2,7 @@
 //! Never: logs a password, a key, a token or a message.
 use std::fmt::Display;
 
-use super::{Access, Caller, Refusal};
+use super::{Access, AccessError, Caller};
 use crate::telemetry::AUDIT;
 use crate::throttle::Throttle;
 
@@ -14,7 +14,7 @@ pub(super) struct Audit {
 
 impl Access {
     /// Records that `caller` is turned away, and returns `refusal`.
-    pub fn refuse(&self, caller: &Caller, refusal: Refusal) -> Refusal {
+    pub fn refuse(&self, caller: &Caller, refusal: AccessError) -> AccessError {
         self.note_refusal(caller, refusal, "");
         refusal
     }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Right, Security};
 
-use super::lacks::shortened;
-use super::{Access, Action, Caller, Guarded, Permit, Principal, Verdict};
+use super::missing_rights::shortened;
+use super::{Access, AccessDecision, Action, Caller, Guarded, Permit, Principal};
 
 /// A right that a caller lacks in a closed cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,27 +73,27 @@ impl Access {
     }
 
     /// What speaks against the right, if anything does.
-    fn objection(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Option<Verdict> {
-        let mut remembered = caller.remembered.lock();
-        remembered.follow(security.changes);
-        if remembered.has(right) {
+    fn objection(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Option<AccessDecision> {
+        let mut decisions = caller.decisions.lock();
+        decisions.follow(security.changes);
+        if decisions.has(right) {
             return None;
         }
 
         let verdict = self.judge_caller(caller, security, right);
         if verdict.allows() {
-            remembered.add(right);
+            decisions.add(right);
             return None;
         }
         Some(verdict)
     }
 
     /// Like [`Self::authorize`] for what a page or a list shows unasked: a refusal is neither listed nor logged.
-    pub fn offer<A: Action, T: Guarded>(&self, caller: &Caller, _: A, guarded: T) -> Option<Permit<A, T>> {
+    pub fn authorize_quietly<A: Action, T: Guarded>(&self, caller: &Caller, _: A, guarded: T) -> Option<Permit<A, T>> {
         self.may(caller, A::OPERATION, &guarded).then(|| Permit::node(guarded))
     }
 
-    /// Whether [`Self::offer`] would give a permit.
+    /// Whether [`Self::authorize_quietly`] would give a permit.
     pub fn may(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
         if self.switches().authorization != Authorization::Closed {
             return true;
@@ -108,16 +108,17 @@ impl Access {
     /// Whether an ACL lets the caller alter the cluster. As in Kafka, that includes its users and rules.
     pub fn has_acl_to_alter_cluster(&self, caller: &Caller) -> bool {
         let verdict = self.judge_caller(caller, self.image().security(), &Operation::Alter.on(Resource::CLUSTER));
-        self.switches().authorization == Authorization::Closed && matches!(verdict, Verdict::Acl(acl) if !acl.is_deny)
+        self.switches().authorization == Authorization::Closed
+            && matches!(verdict, AccessDecision::Acl(acl) if !acl.is_deny)
     }
 
-    fn judge_caller(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Verdict {
+    fn judge_caller(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> AccessDecision {
         match &caller.principal {
-            Principal::Owner => Verdict::Unrestricted,
+            Principal::Owner => AccessDecision::Unrestricted,
             Principal::User { name, id } if security.users.get(name).is_some_and(|user| user.id == *id) => {
                 self.judge(security, Asker { user: name, address: Some(caller.address.ip()) }, right)
             }
-            _ => Verdict::NoUser,
+            _ => AccessDecision::NoUser,
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use super::Access;
-use super::remembered::Remembered;
+use super::decision_cache::DecisionCache;
 use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
 use crate::seams::Stream;
@@ -70,7 +70,7 @@ pub struct Caller {
     is_encrypted: bool,
     /// The name in a certificate that `tls.client_ca` has signed.
     pub(super) certified: Option<String>,
-    pub(super) remembered: Arc<Mutex<Remembered>>,
+    pub(super) decisions: Arc<Mutex<DecisionCache>>,
 }
 
 impl Caller {
@@ -83,13 +83,13 @@ impl Caller {
             is_local: true,
             is_encrypted: false,
             certified: None,
-            remembered: Arc::default(),
+            decisions: Arc::default(),
         }
     }
 
     #[must_use]
     pub fn as_principal(&self, principal: Principal) -> Self {
-        Self { principal, remembered: Arc::default(), ..self.clone() }
+        Self { principal, decisions: Arc::default(), ..self.clone() }
     }
 
     pub fn is_encrypted(&self) -> bool {
@@ -121,7 +121,7 @@ impl Access {
             is_local,
             is_encrypted: false,
             certified: None,
-            remembered: Arc::default(),
+            decisions: Arc::default(),
         };
         if !begins_tls(&mut stream).await? {
             return Ok((stream, plain));

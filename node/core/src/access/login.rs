@@ -12,28 +12,28 @@ use wire::sasl::scram::{Challenge, Greeting, ITERATIONS};
 use wire::sasl::{Hash, Keys};
 
 use super::passwords::{self, SALT_BYTES, decode, hash_of};
-use super::{Access, Caller, Principal, Refusal};
+use super::{Access, AccessError, Caller, Principal};
 use crate::config::Secret;
 
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
 
 /// Whose passwords a door knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum PasswordSource {
     Users,
     /// Also those of `amqp.users`, until logins are required.
     AlsoConfigured,
 }
 
 /// A SCRAM login between the server's first message and the client's last.
-pub struct Scram {
+pub struct ScramExchange {
     algorithm: Algorithm,
     challenge: Challenge,
     /// The keys whose salt the client got; `None` for a name without any.
     keys: Option<ScramKeys>,
 }
 
-impl Scram {
+impl ScramExchange {
     pub fn challenge(&self) -> &str {
         &self.challenge.message
     }
@@ -47,8 +47,8 @@ impl Access {
         caller: &'a Caller,
         name: &'a [u8],
         password: &'a [u8],
-        known: Known,
-    ) -> BoxFuture<'a, Result<Principal, Refusal>> {
+        known: PasswordSource,
+    ) -> BoxFuture<'a, Result<Principal, AccessError>> {
         Box::pin(async move {
             let began = Instant::now();
             let changes = self.image().security().changes;
@@ -66,7 +66,7 @@ impl Access {
         })
     }
 
-    async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: Known) -> Option<Principal> {
+    async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: PasswordSource) -> Option<Principal> {
         let name = str::from_utf8(name).ok()?;
         if let Some(user) = self.image().security().users.get(name) {
             let fits = self.0.checker.fits(name, &user.password, password).await;
@@ -74,19 +74,19 @@ impl Access {
         }
 
         let is_loopback = caller.address.ip().to_canonical().is_loopback();
-        let counts = known == Known::AlsoConfigured && !self.switches().requires_login();
+        let counts = known == PasswordSource::AlsoConfigured && !self.switches().requires_login();
         let fits = counts && self.config().listeners.amqp.users.admits(name.as_bytes(), password, is_loopback);
         fits.then(|| Principal::Configured(name.to_owned()))
     }
 
     /// Answers the client's first message. An unknown name gets a salt too, so that nobody learns who exists.
-    pub fn begin_scram(&self, algorithm: Algorithm, greeting: Greeting) -> Scram {
+    pub fn begin_scram(&self, algorithm: Algorithm, greeting: Greeting) -> ScramExchange {
         let keys = self.scram_keys(&greeting.name, algorithm);
         let (salt, iterations) = match &keys {
             Some(keys) => (decode(&keys.salt), keys.iterations),
             None => (self.decoy_salt(&greeting.name, algorithm), *ITERATIONS.start()),
         };
-        Scram { algorithm, challenge: greeting.challenge(&passwords::generate(), &salt, iterations), keys }
+        ScramExchange { algorithm, challenge: greeting.challenge(&passwords::generate(), &salt, iterations), keys }
     }
 
     /// Checks the client's last message. Also returns the server's last.
@@ -96,11 +96,11 @@ impl Access {
     pub async fn end_scram(
         &self,
         caller: &Caller,
-        scram: Scram,
+        scram: ScramExchange,
         answer: &[u8],
-    ) -> Result<(Principal, String), Refusal> {
+    ) -> Result<(Principal, String), AccessError> {
         let began = Instant::now();
-        let Scram { algorithm, challenge, keys } = scram;
+        let ScramExchange { algorithm, challenge, keys } = scram;
         let name = &challenge.greeting.name;
         let is_outdated = || self.scram_keys(name, algorithm) != keys;
 
@@ -111,7 +111,7 @@ impl Access {
             }
         }
         self.catch_up_before_refusal(began).await?;
-        Err(if is_outdated() { Refusal::Unsure } else { self.wrong_login(caller, name.as_bytes()) })
+        Err(if is_outdated() { AccessError::Unsure } else { self.wrong_login(caller, name.as_bytes()) })
     }
 
     fn scram_keys(&self, name: &str, algorithm: Algorithm) -> Option<ScramKeys> {
@@ -139,7 +139,7 @@ impl Access {
     ///
     /// # Errors
     /// `WrongLogin` or `Unsure`.
-    pub async fn log_in_by_certificate(&self, caller: &Caller) -> Result<Principal, Refusal> {
+    pub async fn log_in_by_certificate(&self, caller: &Caller) -> Result<Principal, AccessError> {
         match self.certified(caller).await {
             Some(user) => Ok(user),
             None => {
@@ -150,14 +150,14 @@ impl Access {
     }
 
     /// Refuses a login whose message cannot be read.
-    pub async fn refuse_login(&self, caller: &Caller) -> Refusal {
+    pub async fn refuse_login(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
         self.wrong_login(caller, b"")
     }
 
-    pub async fn refuse_token(&self, caller: &Caller) -> Refusal {
+    pub async fn refuse_token(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
-        self.refuse(caller, Refusal::WrongToken)
+        self.refuse(caller, AccessError::WrongToken)
     }
 
     /// The token that this process has made. It gives all rights on this node's admin port.
@@ -175,9 +175,9 @@ impl Access {
         self.image().security().users.get(name).map(|user| Principal::User { name: name.to_owned(), id: user.id })
     }
 
-    async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), Refusal> {
+    async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), AccessError> {
         sleep_until(began + REFUSED_AFTER).await;
-        if self.is_current().await { Ok(()) } else { Err(Refusal::Unsure) }
+        if self.is_current().await { Ok(()) } else { Err(AccessError::Unsure) }
     }
 
     /// Whether this node has heard of every user. While a node of an older build belongs to the cluster, none exists.
@@ -190,8 +190,8 @@ impl Access {
     }
 
     /// Only the name of a user is logged: any other may be a password in the wrong field.
-    fn wrong_login(&self, caller: &Caller, name: &[u8]) -> Refusal {
+    fn wrong_login(&self, caller: &Caller, name: &[u8]) -> AccessError {
         let user = str::from_utf8(name).ok().and_then(|name| self.principal(name));
-        self.refuse(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), Refusal::WrongLogin)
+        self.refuse(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), AccessError::WrongLogin)
     }
 }

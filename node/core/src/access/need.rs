@@ -1,18 +1,18 @@
-//! What a request to the admin port needs. Every route and console page names one [`Need`].
+//! What a request to the admin port needs. Every route and console page names one [`RequiredAccess`].
 use model::controller::security::Role;
 
-use super::{Access, Caller, Principal, Refusal};
+use super::{Access, AccessError, Caller, Principal};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct RequiredAccess {
     pub role: Role,
-    pub act: Act,
+    pub act: AccessKind,
     /// A caller without a login is refused even while the cluster requires none.
     pub is_security: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum AccessKind {
     /// Reads names and figures, which a starting node shows too.
     Look,
     /// Reads or writes messages, or reads secrets.
@@ -21,15 +21,15 @@ pub enum Act {
     Change,
 }
 
-impl Need {
-    pub const VIEW: Self = Self::new(Role::Viewer, Act::Look);
-    pub const READ_MESSAGES: Self = Self::new(Role::Viewer, Act::Use);
-    pub const SEND_MESSAGES: Self = Self::new(Role::Operator, Act::Use);
-    pub const OPERATE: Self = Self::new(Role::Operator, Act::Change);
-    pub const SEE_SECURITY: Self = Self { is_security: true, ..Self::new(Role::Admin, Act::Use) };
-    pub const ADMINISTER: Self = Self { act: Act::Change, ..Self::SEE_SECURITY };
+impl RequiredAccess {
+    pub const VIEW: Self = Self::new(Role::Viewer, AccessKind::Look);
+    pub const READ_MESSAGES: Self = Self::new(Role::Viewer, AccessKind::Use);
+    pub const SEND_MESSAGES: Self = Self::new(Role::Operator, AccessKind::Use);
+    pub const OPERATE: Self = Self::new(Role::Operator, AccessKind::Change);
+    pub const SEE_SECURITY: Self = Self { is_security: true, ..Self::new(Role::Admin, AccessKind::Use) };
+    pub const ADMINISTER: Self = Self { act: AccessKind::Change, ..Self::SEE_SECURITY };
 
-    pub const fn new(role: Role, act: Act) -> Self {
+    pub const fn new(role: Role, act: AccessKind) -> Self {
         Self { role, act, is_security: false }
     }
 }
@@ -39,14 +39,14 @@ impl Access {
     ///
     /// # Errors
     /// What the caller lacks.
-    pub fn allows(&self, caller: &Caller, need: Need) -> Result<(), Refusal> {
+    pub fn allows(&self, caller: &Caller, need: RequiredAccess) -> Result<(), AccessError> {
         self.admits(caller)?;
         match &caller.principal {
             Principal::Owner => Ok(()),
             Principal::Anonymous | Principal::Configured(_) if !need.is_security => Ok(()),
-            Principal::Anonymous => Err(Refusal::LoginRequired),
+            Principal::Anonymous => Err(AccessError::LoginRequired),
             _ if self.user(caller).is_some_and(|user| user.has(need.role)) => Ok(()),
-            _ => Err(Refusal::Role(need.role)),
+            _ => Err(AccessError::Role(need.role)),
         }
     }
 
@@ -54,8 +54,8 @@ impl Access {
     ///
     /// # Errors
     /// What the caller lacks, or `Unsure`.
-    pub async fn require(&self, caller: &Caller, need: Need) -> Result<(), Refusal> {
-        if need.act != Act::Look && caller.principal != Principal::Owner {
+    pub async fn require(&self, caller: &Caller, need: RequiredAccess) -> Result<(), AccessError> {
+        if need.act != AccessKind::Look && caller.principal != Principal::Owner {
             self.await_membership().await?;
         }
         self.allows(caller, need).map_err(|refusal| self.refuse(caller, refusal))?;

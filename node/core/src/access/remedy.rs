@@ -7,7 +7,7 @@ use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Resou
 use model::controller::topology::GENERATED;
 use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 
-use super::{Verdict, check_expressions};
+use super::{AccessDecision, check_expressions};
 
 /// One expression of one grant.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ struct Slot {
 
 /// A command for each right; `None` where no single rule fits. A grant has one expression for each operation, so the
 /// rights that it must gain share a command.
-pub fn remedies(user: &str, lacked: &[(&Right<'_>, Verdict)]) -> Vec<Option<String>> {
+pub fn remedies(user: &str, lacked: &[(&Right<'_>, AccessDecision)]) -> Vec<Option<String>> {
     let mut wanted = BTreeMap::<Slot, (&str, BTreeSet<String>)>::new();
     for (right, verdict) in lacked {
         if let Some((slot, before)) = slot(user, right, verdict) {
@@ -28,35 +28,39 @@ pub fn remedies(user: &str, lacked: &[(&Right<'_>, Verdict)]) -> Vec<Option<Stri
     let grants: BTreeMap<_, _> =
         wanted.iter().map(|(slot, (before, names))| (slot, granting(slot, before, names))).collect();
 
-    let command = |(right, verdict): &(&Right<'_>, Verdict)| match slot(user, right, verdict) {
+    let command = |(right, verdict): &(&Right<'_>, AccessDecision)| match slot(user, right, verdict) {
         Some((slot, _)) => grants.get(&slot)?.clone(),
         None => allowing(user, right, verdict),
     };
     lacked.iter().map(command).collect()
 }
 
-fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &Verdict) -> Option<String> {
+fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &AccessDecision) -> Option<String> {
     let user = quoted(user);
     let allow = format!("flotilla acl allow {user} {}", operation.word());
     match (verdict, resource.kind) {
         _ if !is_plain(resource) || resource.name == ANY => None,
-        (Verdict::NoGrant, Kind::Vhost) => {
+        (AccessDecision::NoGrant, Kind::Vhost) => {
             Some(format!("flotilla user grant {user} --vhost={}", quoted(&resource.name)))
         }
-        (Verdict::NoAcl, Kind::Cluster) if matches!(operation, Operation::Alter | Operation::All) => None,
-        (Verdict::NoAcl, Kind::Cluster) => Some(format!("{allow} --cluster")),
-        (Verdict::NoAcl, kind) => Some(format!("{allow} --{}={}", kind.word(), quoted(&resource.name))),
+        (AccessDecision::NoAcl, Kind::Cluster) if matches!(operation, Operation::Alter | Operation::All) => None,
+        (AccessDecision::NoAcl, Kind::Cluster) => Some(format!("{allow} --cluster")),
+        (AccessDecision::NoAcl, kind) => Some(format!("{allow} --{}={}", kind.word(), quoted(&resource.name))),
         _ => None,
     }
 }
 
 /// The expression that lacks the right, with its present text.
-fn slot<'a>(user: &str, Right { operation, resource }: &Right<'_>, verdict: &'a Verdict) -> Option<(Slot, &'a str)> {
+fn slot<'a>(
+    user: &str,
+    Right { operation, resource }: &Right<'_>,
+    verdict: &'a AccessDecision,
+) -> Option<(Slot, &'a str)> {
     // Any one expression lets a user describe. That for writing lets it neither read nor delete.
     let operation = if *operation == Operation::Describe { Operation::Write } else { *operation };
     let before = match verdict {
-        Verdict::NoGrant => "",
-        Verdict::NotGranted(grant) => grant.expressions().into_iter().find(|(of, _)| *of == operation)?.1,
+        AccessDecision::NoGrant => "",
+        AccessDecision::NotGranted(grant) => grant.expressions().into_iter().find(|(of, _)| *of == operation)?.1,
         _ => return None,
     };
     let exchange = resource.key.as_ref().map(|_| resource.name.to_string());

@@ -24,7 +24,7 @@ const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
 
 /// A consumer group, by its id.
 #[derive(Clone, Copy, Debug)]
-pub struct GroupId<'a>(pub &'a str);
+pub struct GroupName<'a>(pub &'a str);
 
 /// Implements [`Guarded`] for types that need one right.
 macro_rules! one_right {
@@ -41,7 +41,7 @@ macro_rules! one_right {
 one_right! {
     Resource<'_>: |resource, operation| operation.on(resource.clone());
     Topic: |topic, operation| operation.on(Resource::topic(&topic.name));
-    GroupId<'_>: |group, operation| operation.on(Resource::group(group.0));
+    GroupName<'_>: |group, operation| operation.on(Resource::group(group.0));
     Who: |who, operation| operation.on(Resource::group(&who.group));
     Sync: |sync, operation| operation.on(Resource::group(&sync.who.group));
     ConfigResource: |of, operation| operation.on(configured(of));
@@ -186,7 +186,7 @@ impl Guarded for TopologyCommand {
 fn putting_stream<'a>(image: &'a Image, vhost: &'a str, put: &'a PutStream) -> Vec<Right<'a>> {
     let name = image.topic_by_id(put.topic).map_or_else(|| topic_name(vhost, &put.name), |topic| topic.name.clone());
     let topic = Resource { name: name.into(), ..Resource::topic("") };
-    let operation = if put.stream.keeping.version == 1 { Create } else { AlterConfigs };
+    let operation = if put.stream.limits.version == 1 { Create } else { AlterConfigs };
 
     let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
     let mut rights = vec![operation.on(topic), Read.on(exchange.clone())];

@@ -9,7 +9,7 @@ use model::controller::security::{Acl, Asker, CLUSTER_NAME, Grant, Kind, Right, 
 use super::Access;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AccessDecision {
     /// This role of the user allows it.
     Role(Role),
     /// This ACL allows or denies it.
@@ -24,7 +24,7 @@ pub enum Verdict {
     NoUser,
 }
 
-impl Verdict {
+impl AccessDecision {
     pub fn is_denial(&self) -> bool {
         matches!(self, Self::Acl(acl) if acl.is_deny)
     }
@@ -38,7 +38,7 @@ impl Verdict {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for AccessDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Role(role) => write!(f, "the role {} allows it", role.name()),
@@ -54,34 +54,33 @@ impl fmt::Display for Verdict {
 }
 
 impl Access {
-    pub fn judge(&self, security: &Security, asker: Asker<'_>, right: &Right<'_>) -> Verdict {
-        let Some(user) = security.users.get(asker.user) else { return Verdict::NoUser };
+    pub fn judge(&self, security: &Security, asker: Asker<'_>, right: &Right<'_>) -> AccessDecision {
+        let Some(user) = security.users.get(asker.user) else { return AccessDecision::NoUser };
         let Right { operation, resource } = right;
         let grant = |vhost, exchange| security.rules.grant(asker.user, vhost, exchange);
         let vhost = resource.vhost.as_deref().unwrap_or_default();
 
         match (resource.kind, &resource.key) {
             (Kind::Vhost, _) => by_role(user, *operation, Kind::Vhost)
-                .or_else(|| grant(&resource.name, None).cloned().map(Verdict::Granted))
-                .unwrap_or(Verdict::NoGrant),
+                .or_else(|| grant(&resource.name, None).cloned().map(AccessDecision::Granted))
+                .unwrap_or(AccessDecision::NoGrant),
             (Kind::Exchange, Some(key)) => grant(vhost, Some(&resource.name))
-                .map_or(Verdict::Unrestricted, |grant| self.by_grant(grant, *operation, key)),
-            (Kind::Queue | Kind::Exchange, _) => {
-                grant(vhost, None).map_or(Verdict::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name))
-            }
-            _ if user.has(Role::Admin) => Verdict::Role(Role::Admin),
+                .map_or(AccessDecision::Unrestricted, |grant| self.by_grant(grant, *operation, key)),
+            (Kind::Queue | Kind::Exchange, _) => grant(vhost, None)
+                .map_or(AccessDecision::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name)),
+            _ if user.has(Role::Admin) => AccessDecision::Role(Role::Admin),
             (Kind::TopicOfQueue, _) => match security.rules.deciding(asker, *operation, Kind::Topic, &resource.name) {
-                Some(acl) if acl.is_deny => Verdict::Acl(acl.clone()),
-                _ => Verdict::Unrestricted,
+                Some(acl) if acl.is_deny => AccessDecision::Acl(acl.clone()),
+                _ => AccessDecision::Unrestricted,
             },
             (kind, _) => by_acl(&security.rules, asker, right)
-                .map(|acl| Verdict::Acl(acl.clone()))
+                .map(|acl| AccessDecision::Acl(acl.clone()))
                 .or_else(|| by_role(user, *operation, kind))
-                .unwrap_or(Verdict::NoAcl),
+                .unwrap_or(AccessDecision::NoAcl),
         }
     }
 
-    fn by_grant(&self, grant: &Arc<Grant>, operation: Operation, name: &str) -> Verdict {
+    fn by_grant(&self, grant: &Arc<Grant>, operation: Operation, name: &str) -> AccessDecision {
         // Such a binding key matches an expression that leaves keys out, and would get their messages all the same.
         let is_wildcard = grant.place.exchange.is_some()
             && operation == Read
@@ -92,9 +91,9 @@ impl Access {
                 && pattern().is_some_and(|pattern| pattern.is_match(name) && !(is_wildcard && pattern.excludes()))
         };
         if grant.expressions().into_iter().any(matches) {
-            Verdict::Granted(grant.clone())
+            AccessDecision::Granted(grant.clone())
         } else {
-            Verdict::NotGranted(grant.clone())
+            AccessDecision::NotGranted(grant.clone())
         }
     }
 }
@@ -112,11 +111,11 @@ fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&
 }
 
 /// No role gives a right to messages.
-fn by_role(user: &User, operation: Operation, kind: Kind) -> Option<Verdict> {
+fn by_role(user: &User, operation: Operation, kind: Kind) -> Option<AccessDecision> {
     let needed = match (operation, kind) {
         (Describe | DescribeConfigs, _) => Role::Viewer,
         (Alter | AlterConfigs, Kind::Cluster | Kind::Vhost) => Role::Operator,
         _ => return None,
     };
-    user.roles().next().filter(|_| user.has(needed)).map(Verdict::Role)
+    user.roles().next().filter(|_| user.has(needed)).map(AccessDecision::Role)
 }

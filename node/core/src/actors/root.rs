@@ -315,7 +315,7 @@ impl Root {
     }
 }
 
-async fn destroy(groups: &raft::Groups, group: GroupId, replica: ReplicaId) {
+async fn destroy(groups: &raft::RaftGroups, group: GroupId, replica: ReplicaId) {
     if let Err(error) = groups.destroy(group, replica).await {
         tracing::error!(group = group.0, %replica, %error, "what a replica left on disk stays there");
     }

@@ -10,12 +10,12 @@ use model::partition::{NO_TIMESTAMP, moved_batches};
 use model::record::BatchFacts;
 use serde::Serialize;
 
-use super::folder::{Error, Folder, Manifest};
+use super::folder::{BackupFolder, Error, Manifest};
 use crate::base::Policies;
 
 /// The records of one topic that are older than its `retention.ms`, or than its stream's `x-max-age`.
 #[derive(Debug, Serialize)]
-pub struct Expired {
+pub struct ExpiredRecords {
     pub topic: String,
     pub retention_ms: i64,
     /// An upper bound: retention deletes whole segments, and the backup may hold records that were deleted already.
@@ -24,7 +24,7 @@ pub struct Expired {
     pub has_queue: bool,
 }
 
-impl Folder {
+impl BackupFolder {
     /// The records of `topic` that have expired at `at_ms`, if any have.
     pub fn expired(
         &self,
@@ -32,7 +32,7 @@ impl Folder {
         image: &Image,
         topic: &Topic,
         at_ms: i64,
-    ) -> Result<Option<Expired>, Error> {
+    ) -> Result<Option<ExpiredRecords>, Error> {
         let Some(retention_ms) = Policies::default().retention(image, topic, None).ms else { return Ok(None) };
 
         let mut records = 0;
@@ -42,7 +42,7 @@ impl Folder {
         }
 
         let has_queue = image.queue_of_topic(topic.id).is_some_and(|queue| !queue.is_stream());
-        Ok((records > 0).then(|| Expired { topic: topic.name.clone(), retention_ms, records, has_queue }))
+        Ok((records > 0).then(|| ExpiredRecords { topic: topic.name.clone(), retention_ms, records, has_queue }))
     }
 
     /// Counts the records of a log up to the first appended batch that reaches `oldest_ms`.

@@ -56,7 +56,7 @@ pub struct Manifest {
     pub cluster_id: String,
     /// The moment that the backup shows (RFC 3339).
     pub time: String,
-    pub parts: BTreeMap<GroupId, Part>,
+    pub parts: BTreeMap<GroupId, BackupFile>,
     /// Partitions whose topic was deleted before they were copied.
     pub deleted: BTreeSet<GroupId>,
     /// What a partial backup could not get.
@@ -96,7 +96,7 @@ impl Manifest {
 
 /// The file of one Raft group.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Part {
+pub struct BackupFile {
     /// Topic and partition, for people.
     pub name: String,
     pub bytes: u64,
@@ -118,15 +118,15 @@ impl PartWriter {
     }
 
     /// Makes the file durable.
-    pub fn finish(self, name: &str) -> Result<Part, Error> {
+    pub fn finish(self, name: &str) -> Result<BackupFile, Error> {
         self.file.sync_all().map_err(Error::at(&self.path))?;
-        Ok(Part { name: name.to_owned(), bytes: self.bytes, sha256: format!("{:x}", self.hash.finalize()) })
+        Ok(BackupFile { name: name.to_owned(), bytes: self.bytes, sha256: format!("{:x}", self.hash.finalize()) })
     }
 }
 
-pub struct Folder(pub PathBuf);
+pub struct BackupFolder(pub PathBuf);
 
-impl Folder {
+impl BackupFolder {
     /// Takes an empty folder, or makes one that only its owner can read.
     pub fn create(path: &Path) -> Result<Self, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::at(path))?;
@@ -204,7 +204,7 @@ impl Folder {
     }
 
     /// Reads the files of `parts`, and names all that are missing or changed. `progress` gets the bytes of each step.
-    pub fn verify(&self, parts: &[(&GroupId, &Part)], progress: &dyn Fn(u64)) -> Result<(), Error> {
+    pub fn verify(&self, parts: &[(&GroupId, &BackupFile)], progress: &dyn Fn(u64)) -> Result<(), Error> {
         let mut faults = Vec::new();
         for &(group, part) in parts {
             let fault = match self.checksum(*group, progress) {

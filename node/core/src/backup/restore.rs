@@ -1,5 +1,6 @@
 //! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
-//! Invariant: store ids follow from the backup and the `Shape`, so folders of different restores refuse each other.
+//! Invariant: store ids follow from the backup and the `RestoreOptions`, so folders of different restores refuse each
+//! other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use raft::backup::{Frame, Restore};
 use sha2::{Digest, Sha256};
 use storage::Engine;
 
-use super::expired::Expired;
-use super::folder::{Error, Folder, Manifest};
+use super::expired::ExpiredRecords;
+use super::folder::{BackupFolder, Error, Manifest};
 use crate::cluster::bootstrap::Roster;
 use crate::peer::directory::Member;
 
@@ -21,7 +22,7 @@ use crate::peer::directory::Member;
 const ENTRIES_PER_MS: u64 = 16;
 
 /// What the operator chooses for the new cluster.
-pub struct Shape {
+pub struct RestoreOptions {
     pub cluster_id: String,
     /// The nodes get the ids 1 to this number; by default as many as the copied cluster had.
     pub nodes: Option<u32>,
@@ -34,13 +35,13 @@ pub struct Shape {
 pub struct NewCluster {
     pub image: Arc<Image>,
     pub manifest: Manifest,
-    folder: Folder,
+    folder: BackupFolder,
     controller: Frame,
 }
 
 impl NewCluster {
-    pub fn plan(folder: Folder, manifest: Manifest, shape: Shape) -> Result<Self, Error> {
-        let Shape { cluster_id, nodes, keeps_expired, is_open } = shape;
+    pub fn plan(folder: BackupFolder, manifest: Manifest, shape: RestoreOptions) -> Result<Self, Error> {
+        let RestoreOptions { cluster_id, nodes, keeps_expired, is_open } = shape;
         let (frame, mut copied) = folder.controller()?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
@@ -66,7 +67,7 @@ impl NewCluster {
     }
 
     /// The topics that have records older than their retention at `at_ms`.
-    pub fn expired(&self, at_ms: i64) -> Result<Vec<Expired>, Error> {
+    pub fn expired(&self, at_ms: i64) -> Result<Vec<ExpiredRecords>, Error> {
         let mut expired = Vec::new();
         for topic in self.image.topics.values().filter(|topic| !topic.is_internal()) {
             expired.extend(self.folder.expired(&self.manifest, &self.image, topic, at_ms)?);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use utoipa::ToSchema;
 
-use crate::access::{self, Caller, Need};
+use crate::access::{self, Caller, RequiredAccess};
 use crate::cluster::Cluster;
 
 /// Clients get no acknowledgement during a pause.
@@ -27,7 +27,7 @@ const BACKUPS_MAX: usize = 4;
 const READ_BYTES: usize = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum BackupError {
     #[error("this node does not know the backup: it restarted, or was not asked for {IDLE_MAX:?}")]
     Unknown,
     #[error("{BACKUPS_MAX} backups are running; an abandoned one ends after {IDLE_MAX:?}")]
@@ -39,7 +39,7 @@ pub enum Refusal {
     #[error("this node has no replica that holds these entries")]
     NotHeld,
     #[error(transparent)]
-    Access(#[from] access::Refusal),
+    Access(#[from] access::AccessError),
     #[error(transparent)]
     Unreadable(#[from] std::io::Error),
 }
@@ -117,13 +117,13 @@ impl Backups {
     ///
     /// # Errors
     /// `TooMany`, or `TooSlow` behind the pause of another backup.
-    pub async fn pause(&self, caller: &Caller, id: u64) -> Result<(), Refusal> {
-        let has_secrets = self.cluster.access().allows(caller, Need::SEE_SECURITY).is_ok();
+    pub async fn pause(&self, caller: &Caller, id: u64) -> Result<(), BackupError> {
+        let has_secrets = self.cluster.access().allows(caller, RequiredAccess::SEE_SECURITY).is_ok();
         let expires = Instant::now() + PAUSE_MAX;
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
         for group in self.cluster.rafts() {
-            let (mut cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| Refusal::TooSlow)?;
+            let (mut cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| BackupError::TooSlow)?;
             paused.pauses.push(pause);
             paused.image = group.image().unwrap_or(paused.image);
             if group.id() == GroupId::CONTROLLER && !has_secrets && paused.image.security().changes > 0 {
@@ -144,10 +144,10 @@ impl Backups {
         self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, expires })
     }
 
-    fn begin(&self, id: u64, backup: Backup) -> Result<(), Refusal> {
+    fn begin(&self, id: u64, backup: Backup) -> Result<(), BackupError> {
         let mut running = self.running.lock();
         if running.len() >= BACKUPS_MAX {
-            return Err(Refusal::TooMany);
+            return Err(BackupError::TooMany);
         }
         running.insert(id, backup);
         tokio::spawn(self.cluster.tasks.finite("backup expiry", self.clone().expire(id)));
@@ -158,12 +158,12 @@ impl Backups {
     ///
     /// # Errors
     /// `TooSlow`: the pause has ended by itself, and the backup with it.
-    pub fn resume(&self, id: u64) -> Result<NodeCut, Refusal> {
+    pub fn resume(&self, id: u64) -> Result<NodeCut, BackupError> {
         let paused = self.running.lock().get_mut(&id).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
             backup.paused.take()
         });
-        let Paused { pauses, mut report, image } = paused.ok_or(Refusal::TooSlow)?;
+        let Paused { pauses, mut report, image } = paused.ok_or(BackupError::TooSlow)?;
         drop(pauses);
         report.wall_ms = self.cluster.clock().wall_ms();
         report.names.insert(GroupId::CONTROLLER, "controller".to_owned());
@@ -185,8 +185,9 @@ impl Backups {
     ///
     /// # Errors
     /// `NotHeld` or `TooMany`.
-    pub fn stand_in(&self, id: u64, group: GroupId, wanted: Indexes) -> Result<Indexes, Refusal> {
-        let replica = self.cluster.rafts().into_iter().find(|replica| replica.id() == group).ok_or(Refusal::NotHeld)?;
+    pub fn stand_in(&self, id: u64, group: GroupId, wanted: Indexes) -> Result<Indexes, BackupError> {
+        let replica =
+            self.cluster.rafts().into_iter().find(|replica| replica.id() == group).ok_or(BackupError::NotHeld)?;
         let cut = Cut::of_past(&replica, &(wanted.first..=wanted.last));
         if cut.is_some() && !self.running.lock().contains_key(&id) {
             let expires = Instant::now() + IDLE_MAX;
@@ -194,31 +195,31 @@ impl Backups {
         }
 
         let mut running = self.running.lock();
-        let cuts = &mut running.get_mut(&id).ok_or(Refusal::NotHeld)?.cuts;
+        let cuts = &mut running.get_mut(&id).ok_or(BackupError::NotHeld)?.cuts;
         if let Some(cut) = cut {
             cuts.insert(group, Arc::new(cut));
         }
         // A controller or coordinator has no past, but its cut serves if the pause found it at the same entry.
         let held = cuts.get(&group).map(|cut| Indexes::from(&cut.indexes()));
-        held.filter(|held| held.last == wanted.last).ok_or(Refusal::NotHeld)
+        held.filter(|held| held.last == wanted.last).ok_or(BackupError::NotHeld)
     }
 
     /// Some frames of a group's cut, from index `from` on. Every call keeps the backup for another `IDLE_MAX`.
     ///
     /// # Errors
     /// `Unknown`, `Deleted`, `Unreadable`, or `Access`: the id of a backup is no secret.
-    pub async fn read(&self, caller: &Caller, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, Refusal> {
+    pub async fn read(&self, caller: &Caller, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, BackupError> {
         let cut = self.running.lock().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
             Some((backup.cuts.get(&group)?.clone(), backup.has_secrets))
         });
-        let (cut, has_secrets) = cut.ok_or(Refusal::Unknown)?;
+        let (cut, has_secrets) = cut.ok_or(BackupError::Unknown)?;
         if has_secrets {
-            self.cluster.access().require(caller, Need::SEE_SECURITY).await?;
+            self.cluster.access().require(caller, RequiredAccess::SEE_SECURITY).await?;
         }
 
         match cut.read(from, READ_BYTES).await {
-            Err(_) if self.cluster.image().placed(group).is_none() => Err(Refusal::Deleted),
+            Err(_) if self.cluster.image().placed(group).is_none() => Err(BackupError::Deleted),
             read => Ok(read?),
         }
     }

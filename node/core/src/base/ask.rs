@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::Base;
 use crate::peer::link::Failure;
 use crate::peer::questions::{Answered, Question};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{Effect, Request};
 
 /// Why a request has no response.
@@ -30,9 +30,9 @@ pub enum AskError {
     /// A request that changes something ran out of time or lost its connection.
     #[error("node {0} does not answer, and may still make the change")]
     OutcomeUnknown(NodeId),
-    /// The node answered with an error, such as [`Refusal::NotLeader`].
+    /// The node answered with an error, such as [`RemoteError::NotLeader`].
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] RemoteError),
     /// The answer cannot be decoded, or belongs to another question.
     #[error("node {0} gave an unexpected answer")]
     Unexpected(NodeId),

@@ -19,7 +19,7 @@ pub struct Context {
     /// Identifies this start of the node, so that names in ractor's registry are never reused.
     pub boot: u64,
     /// The Raft groups of this node.
-    pub groups: raft::Groups,
+    pub groups: raft::RaftGroups,
     /// Where running replicas are announced.
     pub router: Arc<Router>,
     pub peers: Arc<Peers>,

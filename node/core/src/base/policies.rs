@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::controller::topology::{Policy, Queue, StreamLimits, Topology};
+use model::controller::topology::{Policy, Queue, RetentionArguments, Topology};
 use model::controller::{Image, Topic};
 use model::limits::NAME_BYTES_MAX;
 use model::retention;
@@ -31,10 +31,10 @@ impl Policies {
         let Some(stream) = image.queue_of_topic(topic.id).filter(|queue| queue.is_own_stream()) else { return rules };
         // No policy for queues takes messages from a stream that has rules of its own.
         if let Some(own) = image.subject_stream(stream) {
-            return rules.within(own.keeping.age_ms, None);
+            return rules.within(own.limits.age_ms, None);
         }
         let policy = self.of_queue(&image.topology, stream);
-        let StreamLimits { age_ms, bytes } = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy));
+        let RetentionArguments { age_ms, bytes } = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy));
         rules.within(age_ms, bytes)
     }
 

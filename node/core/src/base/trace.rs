@@ -24,7 +24,7 @@ pub struct Traced {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Operation<'a> {
+pub struct TracedOperation<'a> {
     /// `publish`, `deliver`, `settle`, `produce` or `fetch`.
     pub op: &'a str,
     /// The offset in the log, if known.
@@ -53,14 +53,14 @@ impl Traced {
     }
 
     /// Logs an operation, with the time since this value was created as its latency.
-    pub fn log(&self, operation: Operation<'_>) {
+    pub fn log(&self, operation: TracedOperation<'_>) {
         self.log_after(operation, i64::try_from(self.since.elapsed().as_millis()).unwrap_or(i64::MAX));
     }
 
     /// Logs an operation with the given latency.
-    pub fn log_after(&self, operation: Operation<'_>, latency_ms: i64) {
+    pub fn log_after(&self, operation: TracedOperation<'_>, latency_ms: i64) {
         let Self { name, message_id, trace_id, .. } = self;
-        let Operation { op, offset, result } = operation;
+        let TracedOperation { op, offset, result } = operation;
         tracing::info!(target: "flotilla::trace", op, name, message_id, trace_id, offset, latency_ms, result, "traced");
     }
 }

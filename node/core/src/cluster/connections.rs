@@ -1,6 +1,6 @@
 //! The client connections of this node: the limit across all protocols, and the list that operators see and close
 //! connections from.
-//! A connection takes a permit first, and is listed as long as its [`Registered`] lives.
+//! A connection takes a permit first, and is listed as long as its [`RegisteredConnection`] lives.
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::Cluster;
-use super::Operating;
+use super::ClusterAdmin;
 use super::channels::{ChannelList, ListedChannel};
 use crate::base::Gathered;
 use crate::peer::channels::ChannelReport;
@@ -36,7 +36,7 @@ struct Open {
 }
 
 /// A client that has logged in.
-pub struct Connected {
+pub struct ClientInfo {
     pub peer: SocketAddr,
     /// The address that the client connected to.
     pub local: SocketAddr,
@@ -47,13 +47,13 @@ pub struct Connected {
 }
 
 /// A connection on the list.
-pub struct Registered {
+pub struct RegisteredConnection {
     cluster: Cluster,
     number: u64,
     closed: oneshot::Receiver<String>,
 }
 
-impl Registered {
+impl RegisteredConnection {
     /// Lists a channel of the connection.
     pub fn list_channel(&self, number: u16) -> ListedChannel {
         let mut open = self.cluster.0.connections.open.lock();
@@ -74,7 +74,7 @@ impl Registered {
     }
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredConnection {
     fn drop(&mut self) {
         self.cluster.0.connections.open.lock().remove(&self.number);
     }
@@ -87,7 +87,7 @@ impl Connections {
     }
 }
 
-impl Operating {
+impl ClusterAdmin {
     /// Closes the named connection on whichever node has it. Returns whether it existed.
     pub async fn close_connection(&self, name: &str, why: &str) -> bool {
         let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
@@ -108,8 +108,8 @@ impl Cluster {
     }
 
     /// Puts a connection on the list.
-    pub fn register_connection(&self, connected: Connected) -> Registered {
-        let Connected { peer, local, user, vhost, client } = connected;
+    pub fn register_connection(&self, connected: ClientInfo) -> RegisteredConnection {
+        let ClientInfo { peer, local, user, vhost, client } = connected;
         let report = ConnectionReport {
             name: format!("{peer} -> {local}"),
             node: self.node_id(),
@@ -130,7 +130,7 @@ impl Cluster {
             .open
             .lock()
             .insert(number, Open { report, channels: ChannelList::default(), has_published: false, close });
-        Registered { cluster: self.clone(), number, closed }
+        RegisteredConnection { cluster: self.clone(), number, closed }
     }
 
     /// The connections of this node.

@@ -20,7 +20,7 @@ use super::{Cluster, outcome};
 use crate::access::{IdempotentWrite, Permit, Run};
 use crate::base::Error;
 use crate::peer::link::Failure;
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::AwaitImage;
 
 /// How long a command may take, election of a controller included.
@@ -105,7 +105,7 @@ impl Cluster {
         }
         match self.peers.control(leader, encoded).await {
             Ok(reply) => storage::codec::decode(&reply, REPLY_BYTES_MAX).map_err(|e| Attempt::Unknown(e.to_string())),
-            Err(Failure::Refused(Refusal::NotController) | Failure::Unreachable(_)) => Err(Attempt::Again),
+            Err(Failure::Refused(RemoteError::NotController) | Failure::Unreachable(_)) => Err(Attempt::Again),
             Err(Failure::Refused(refusal)) => Err(Attempt::Unknown(refusal.to_string())),
             Err(Failure::Broken(why)) => Err(Attempt::Unknown(why)),
         }
@@ -115,11 +115,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Not the leader (then nothing was done), or the outcome is unknown.
-    pub async fn serve_control(&self, encoded: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn serve_control(&self, encoded: Bytes) -> Result<Bytes, RemoteError> {
         match self.propose(encoded).await {
             Ok(reply) => Ok(storage::codec::encode(&reply)),
-            Err(Attempt::Again) => Err(Refusal::NotController),
-            Err(Attempt::Unknown(why)) => Err(Refusal::Failed(why)),
+            Err(Attempt::Again) => Err(RemoteError::NotController),
+            Err(Attempt::Unknown(why)) => Err(RemoteError::Failed(why)),
         }
     }
 

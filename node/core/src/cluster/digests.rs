@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use super::Cluster;
 use crate::metrics::DifferenceLabel;
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -185,9 +185,9 @@ impl Cluster {
     }
 
     /// The last index in the log of a group, once a quorum has confirmed that this node leads it.
-    pub(crate) async fn last_index_here(&self, group: GroupId) -> Result<u64, Refusal> {
+    pub(crate) async fn last_index_here(&self, group: GroupId) -> Result<u64, RemoteError> {
         let raft = self.raft(group)?;
-        let committed = raft.linearize().await.map_err(Refusal::failed)?;
+        let committed = raft.linearize().await.map_err(RemoteError::failed)?;
         Ok(committed.max(raft.metrics().last.unwrap_or(0)))
     }
 }

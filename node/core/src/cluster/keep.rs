@@ -10,8 +10,8 @@ use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
-use super::Operating;
-use super::leadership::Unmoved;
+use super::ClusterAdmin;
+use super::leadership::TransferError;
 use crate::peer::requests::AwaitImage;
 
 /// How often a drained node looks for leaderships.
@@ -44,8 +44,8 @@ impl Cluster {
     /// Hands leaderships over to these nodes, as far as that succeeds.
     pub(super) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
-            let moved = timeout(TRANSFER_TIMEOUT, Operating::node(self.clone()).transfer_group(group, to)).await;
-            if let Err(unmoved) = moved.unwrap_or(Err(Unmoved::NoneElected)) {
+            let moved = timeout(TRANSFER_TIMEOUT, ClusterAdmin::node(self.clone()).transfer_group(group, to)).await;
+            if let Err(unmoved) = moved.unwrap_or(Err(TransferError::NoneElected)) {
                 tracing::debug!(group = group.0, %unmoved, "a leadership stays for now");
             }
         });

@@ -6,7 +6,7 @@ use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
-use super::Operating;
+use super::ClusterAdmin;
 use crate::base::{AskError, PartitionRef};
 use crate::peer::questions::Quorum;
 use crate::peer::requests::{self, HandOver, Request};
@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a leadership was not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unmoved {
+pub enum TransferError {
     #[error("no such topic or partition")]
     UnknownPartition,
     #[error("node {0} leads it already")]
@@ -36,21 +36,21 @@ pub enum Unmoved {
     NoneElected,
 }
 
-impl Operating {
+impl ClusterAdmin {
     /// Transfers the leadership of a partition to `to`, or to its preferred leader. Returns the new leader once this
     /// node knows of it.
     ///
     /// # Errors
-    /// See [`Unmoved`].
-    pub async fn transfer(&self, partition: PartitionRef, to: Option<NodeId>) -> Result<NodeId, Unmoved> {
+    /// See [`TransferError`].
+    pub async fn transfer(&self, partition: PartitionRef, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let (group, to) = {
             let image = self.image.borrow();
-            let topic = image.topic_by_id(partition.topic).ok_or(Unmoved::UnknownPartition)?;
-            let placed = topic.partition(partition.index).ok_or(Unmoved::UnknownPartition)?;
+            let topic = image.topic_by_id(partition.topic).ok_or(TransferError::UnknownPartition)?;
+            let placed = topic.partition(partition.index).ok_or(TransferError::UnknownPartition)?;
             let preferred = || placed.wanted().next().map(ReplicaId::node);
-            let to = to.or_else(preferred).ok_or(Unmoved::UnknownPartition)?;
+            let to = to.or_else(preferred).ok_or(TransferError::UnknownPartition)?;
             if !placed.wanted().any(|replica| replica.node() == to) {
-                return Err(Unmoved::Ineligible { node: to, why: "it has no replica" });
+                return Err(TransferError::Ineligible { node: to, why: "it has no replica" });
             }
             (placed.group, to)
         };
@@ -62,17 +62,17 @@ impl Operating {
     ///
     /// # Errors
     /// Why the leadership stays.
-    pub async fn transfer_group(&self, group: GroupId, to: NodeId) -> Result<(), Unmoved> {
+    pub async fn transfer_group(&self, group: GroupId, to: NodeId) -> Result<(), TransferError> {
         let before = self.router.leader(group);
-        let leader = before.node.ok_or(Unmoved::Leaderless)?;
+        let leader = before.node.ok_or(TransferError::Leaderless)?;
         if leader == to {
-            return Err(Unmoved::NotNeeded(to));
+            return Err(TransferError::NotNeeded(to));
         }
         if !self.is_alive(to) {
-            return Err(Unmoved::Ineligible { node: to, why: "it is down" });
+            return Err(TransferError::Ineligible { node: to, why: "it is down" });
         }
         if self.behind(group).contains(&to) {
-            return Err(Unmoved::Ineligible { node: to, why: "its replica is not in sync" });
+            return Err(TransferError::Ineligible { node: to, why: "its replica is not in sync" });
         }
         let deadline = Instant::now() + HandOver::WITHIN;
         self.ask(leader, HandOver { group, to }).await?;
@@ -82,9 +82,9 @@ impl Operating {
             match node {
                 Some(now) if now == to => return Ok(()),
                 Some(now) if now != leader && term > before.term => {
-                    return Err(Unmoved::OtherElected(now));
+                    return Err(TransferError::OtherElected(now));
                 }
-                _ if Instant::now() >= deadline => return Err(Unmoved::NoneElected),
+                _ if Instant::now() >= deadline => return Err(TransferError::NoneElected),
                 _ => sleep(CHECK_INTERVAL).await,
             }
         }

@@ -8,7 +8,7 @@ use model::controller::{Command, Duty, Operate, Operation, OperationKind, Placin
 use model::named::Named;
 use model::{GroupId, NodeId, limits};
 
-use super::Operating;
+use super::ClusterAdmin;
 use super::fleet::is_exclusive;
 use super::{Cluster, NotBegun, outcome};
 use crate::access::Permit;
@@ -16,7 +16,7 @@ use crate::base::Error;
 
 /// A drain or a decommission that has begun, or could.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
+pub struct DrainPlan {
     /// None in a dry run.
     pub operation: Option<u64>,
     /// The planned moves of a decommission.
@@ -25,12 +25,12 @@ pub struct Taken {
     pub costs: Vec<String>,
 }
 
-impl Operating {
+impl ClusterAdmin {
     /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
     ///
     /// # Errors
     /// As [`Self::plan_drain`], or the controller fails.
-    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let planned = self.plan_drain(node, force).await?;
             let token = rand::random();
@@ -39,7 +39,7 @@ impl Operating {
                 Some(_) => Operate::Drain(Named(Drain { token, node, total })),
                 None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
             };
-            Ok(Taken { operation: Some(self.operate(start).await?), ..planned })
+            Ok(DrainPlan { operation: Some(self.operate(start).await?), ..planned })
         })
     }
 
@@ -47,12 +47,12 @@ impl Operating {
     ///
     /// # Errors
     /// See [`NotBegun`].
-    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
-            let Taken { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
+            let DrainPlan { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
             moves.truncate(limits::OPERATION_MOVES_MAX);
             let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
-            Ok(Taken { operation: Some(operation), moves: Vec::new(), costs })
+            Ok(DrainPlan { operation: Some(operation), moves: Vec::new(), costs })
         })
     }
 
@@ -94,7 +94,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Without `force`: stopping the node would cost a partition its majority, or no other node may lead one.
-    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let risks = self.stop_risks(node).await;
             if !force {
@@ -110,7 +110,7 @@ impl Cluster {
             }
 
             let cost = |risk: &Risk| format!("{}-{} stops while node {node} is away", risk.topic, risk.index);
-            Ok(Taken { costs: risks.iter().map(cost).collect(), ..Taken::default() })
+            Ok(DrainPlan { costs: risks.iter().map(cost).collect(), ..DrainPlan::default() })
         })
     }
 
@@ -145,7 +145,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Some replicas have no other node to go to.
-    pub fn plan_leaving(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<Taken, NotBegun>> {
+    pub fn plan_leaving(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let fleet = self.fleet().await;
             let image = self.image();
@@ -168,7 +168,11 @@ impl Cluster {
                     format!("{}-{} keeps {} of {} replicas", one.topic, one.index, one.to.len(), one.from.len())
                 }
             };
-            Ok(Taken { operation: None, costs: departure.losses.iter().map(cost).collect(), moves: departure.moves })
+            Ok(DrainPlan {
+                operation: None,
+                costs: departure.losses.iter().map(cost).collect(),
+                moves: departure.moves,
+            })
         })
     }
 

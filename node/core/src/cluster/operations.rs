@@ -15,7 +15,7 @@ use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
 use tokio::time::{sleep, timeout};
 
-use super::Operating;
+use super::ClusterAdmin;
 use super::{Cluster, outcome};
 use crate::access::Permit;
 use crate::base::Error;
@@ -85,7 +85,7 @@ fn past_stays(stays: &[Stay]) -> String {
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }
 
-impl Operating {
+impl ClusterAdmin {
     /// Starts a rebalance and returns its id, or `None` if the cluster is balanced.
     ///
     /// # Errors

@@ -6,29 +6,29 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use crate::peer::questions::{Member, Quorum};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{AwaitImage, Request};
 
 impl Cluster {
-    pub(crate) async fn hand_over_here(&self, group: GroupId, to: NodeId) -> Result<(), Refusal> {
-        self.raft(group)?.transfer_leader(to).await.map_err(Refusal::failed)
+    pub(crate) async fn hand_over_here(&self, group: GroupId, to: NodeId) -> Result<(), RemoteError> {
+        self.raft(group)?.transfer_leader(to).await.map_err(RemoteError::failed)
     }
 
-    pub(crate) fn quorum_here(&self, group: GroupId) -> Result<Quorum, Refusal> {
+    pub(crate) fn quorum_here(&self, group: GroupId) -> Result<Quorum, RemoteError> {
         members(&self.raft(group)?, self.node_id()).ok_or_else(|| not_leader(group))
     }
 
-    pub(crate) async fn await_image_here(&self, version: u64) -> Result<(), Refusal> {
-        self.catch_up(version, Instant::now() + AwaitImage::WITHIN).await.map_err(Refusal::failed)
+    pub(crate) async fn await_image_here(&self, version: u64) -> Result<(), RemoteError> {
+        self.catch_up(version, Instant::now() + AwaitImage::WITHIN).await.map_err(RemoteError::failed)
     }
 
-    pub(super) fn raft(&self, group: GroupId) -> Result<raft::Group, Refusal> {
+    pub(super) fn raft(&self, group: GroupId) -> Result<raft::Group, RemoteError> {
         self.router.raft(group).ok_or_else(|| not_leader(group))
     }
 }
 
-fn not_leader(group: GroupId) -> Refusal {
-    if group == GroupId::CONTROLLER { Refusal::NotController } else { Refusal::NotLeader }
+fn not_leader(group: GroupId) -> RemoteError {
+    if group == GroupId::CONTROLLER { RemoteError::NotController } else { RemoteError::NotLeader }
 }
 
 /// What the replica on `me` knows of the members of its group, if it leads.

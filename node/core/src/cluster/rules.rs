@@ -7,8 +7,8 @@ use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Cluster, NotSecured, Switch};
-use crate::access::{Caller, Guarded, Verdict, remedies};
+use super::{Cluster, NotSecured, SecuritySwitch};
+use crate::access::{AccessDecision, Caller, Guarded, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{Lack, Visitor};
@@ -88,11 +88,11 @@ impl Cluster {
     /// No rule can help a user or a virtual host that does not exist, so their lacks are left out.
     fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingRight> {
         let image = self.image();
-        let is_open = |(lack, verdict): &(&Lack, Verdict)| {
+        let is_open = |(lack, verdict): &(&Lack, AccessDecision)| {
             let Resource { kind, name, vhost, .. } = &lack.right.resource;
             let vhost = if *kind == Kind::Vhost { Some(name) } else { vhost.as_ref() };
             !verdict.allows()
-                && *verdict != Verdict::NoUser
+                && *verdict != AccessDecision::NoUser
                 && vhost.is_none_or(|name| image.topology.vhost(name).is_some())
         };
         let judge = |lack: &Lack| {
@@ -106,7 +106,7 @@ impl Cluster {
         let (kept, judged): (Vec<_>, Vec<_>) =
             open.into_iter().map(|(lack, verdict)| (lack, (&lack.right, verdict))).unzip();
 
-        let row = |((lack, (_, verdict)), command): ((&Lack, &(_, Verdict)), _)| MissingRight {
+        let row = |((lack, (_, verdict)), command): ((&Lack, &(_, AccessDecision)), _)| MissingRight {
             user: user.to_owned(),
             address: lack.address.to_string(),
             action: lack.right.to_string(),
@@ -130,7 +130,7 @@ impl Cluster {
         is_forced: bool,
     ) -> Result<Vec<NodeId>, NotSecured> {
         if mode == Authorization::Closed && self.access().switches().authorization != mode {
-            let strangers = self.would_refuse(caller, Switch::Login).await?;
+            let strangers = self.would_refuse(caller, SecuritySwitch::Login).await?;
             if !is_forced && !strangers.is_empty() && !self.access().switches().requires_login() {
                 return Err(NotSecured::WouldRefuse(strangers));
             }

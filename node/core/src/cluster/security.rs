@@ -11,7 +11,7 @@ use model::level::Level;
 use model::named::Named;
 
 use super::{Cluster, outcome};
-use crate::access::{self, Caller, Need, Permit, check_expressions, passwords};
+use crate::access::{self, Caller, Permit, RequiredAccess, check_expressions, passwords};
 use crate::base;
 use crate::peer::requests::{self, AwaitImage};
 use crate::peer::security::{NodeSecurity, Visitor};
@@ -23,7 +23,7 @@ const SET_A_SECRET: &str = "set cluster.secret on every node first, without clus
 #[derive(Debug, thiserror::Error)]
 pub enum NotSecured {
     #[error(transparent)]
-    Access(#[from] access::Refusal),
+    Access(#[from] access::AccessError),
     #[error(transparent)]
     Refused(#[from] controller::Error),
     /// Each entry says who would be refused, or which node cannot tell.
@@ -39,14 +39,14 @@ pub enum NotSecured {
 
 /// What a cluster can require of its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Switch {
+pub enum SecuritySwitch {
     Tls,
     Login,
 }
 
 /// Where a switch is put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Throw {
+pub enum SwitchChange {
     Off,
     On,
     /// On, whoever is refused by it.
@@ -163,18 +163,22 @@ impl Cluster {
     }
 
     /// Checks that the cluster can require TLS or logins. Returns who would be refused.
-    pub(super) async fn would_refuse(&self, caller: &Caller, switch: Switch) -> Result<Vec<String>, NotSecured> {
+    pub(super) async fn would_refuse(
+        &self,
+        caller: &Caller,
+        switch: SecuritySwitch,
+    ) -> Result<Vec<String>, NotSecured> {
         self.may_secure(caller).await?;
         let image = self.image();
         let reports = self.ask_each(requests::Security {}).await;
         match switch {
-            Switch::Tls => refuse_nodes(
+            SecuritySwitch::Tls => refuse_nodes(
                 &reports,
                 |node| !node.has_certificate,
                 |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
             )?,
             // A lone node without a secret refuses every caller at its peer port instead.
-            Switch::Login => refuse_nodes(
+            SecuritySwitch::Login => refuse_nodes(
                 &reports,
                 |node| !node.is_peer_port_locked && image.nodes.len() > 1,
                 |nodes| format!("whoever reaches the peer port of {nodes} needs no login there: {SET_A_SECRET}"),
@@ -187,7 +191,7 @@ impl Cluster {
                 refused.push(format!("node {node} does not answer, so its clients are not known"));
                 continue;
             };
-            let lacks = |one: &&Visitor| if switch == Switch::Tls { one.lacks_tls } else { one.lacks_login };
+            let lacks = |one: &&Visitor| if switch == SecuritySwitch::Tls { one.lacks_tls } else { one.lacks_login };
             for Visitor { address, door, name, .. } in report.visitors.iter().filter(lacks) {
                 refused.push(format!("{name} from {address}, at the {door} port of node {node}"));
             }
@@ -199,20 +203,25 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::secure_one`]; `WouldRefuse`; or a node has no certificate, or no secret.
-    pub async fn set_switch(&self, caller: &Caller, switch: Switch, to: Throw) -> Result<Vec<NodeId>, NotSecured> {
-        if to != Throw::Off {
+    pub async fn set_switch(
+        &self,
+        caller: &Caller,
+        switch: SecuritySwitch,
+        to: SwitchChange,
+    ) -> Result<Vec<NodeId>, NotSecured> {
+        if to != SwitchChange::Off {
             let refused = self.would_refuse(caller, switch).await?;
-            if to != Throw::Forced && !refused.is_empty() {
+            if to != SwitchChange::Forced && !refused.is_empty() {
                 return Err(NotSecured::WouldRefuse(refused));
             }
         }
-        if to == Throw::Try {
+        if to == SwitchChange::Try {
             return Ok(Vec::new());
         }
 
         let change = match switch {
-            Switch::Tls => SecurityChange::RequireTls(to != Throw::Off),
-            Switch::Login => SecurityChange::RequireLogin(to != Throw::Off),
+            SecuritySwitch::Tls => SecurityChange::RequireTls(to != SwitchChange::Off),
+            SecuritySwitch::Login => SecurityChange::RequireLogin(to != SwitchChange::Off),
         };
         self.secure_one(caller, change).await
     }
@@ -221,7 +230,7 @@ impl Cluster {
     /// The caller may not change security, or the cluster cannot store it yet.
     pub async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
         if !self.access().has_acl_to_alter_cluster(caller) {
-            self.access().require(caller, Need::ADMINISTER).await?;
+            self.access().require(caller, RequiredAccess::ADMINISTER).await?;
         }
         self.access().await_membership().await?;
         Ok(self.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)

@@ -165,7 +165,7 @@ impl Cursors {
         let named = join3(
             self.clone().take_turns(handle.clone()),
             self.clone().send_named_letters(handle.clone()),
-            self.clone().do_chores(handle.clone()),
+            self.clone().maintain(handle.clone()),
         );
         let leading = async move {
             tokio::select! {

@@ -17,7 +17,7 @@ use super::page::PAGE_BYTES;
 use crate::base::Error;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{REDIS_VALUE, ROUTING_KEY, view};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 use crate::peer::tools::HotKey;
 use crate::router::LocalPartition;
@@ -79,12 +79,12 @@ impl Cursors {
         self.ask_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
     }
 
-    pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, Refusal> {
-        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(Refusal::NotLeader)?;
+    pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, RemoteError> {
+        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(RemoteError::NotLeader)?;
         let hot = handle.of_queue.hot_key().await?;
         let Some(((offset, messages), by)) = hot.zip(handle.queue.spec.ordered_by()) else { return Ok(None) };
 
-        let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(Refusal::failed)?;
+        let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(RemoteError::failed)?;
         let key = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, &by));
         Ok(key.map(|key| HotKey { key: view::brief_text(&key), messages: messages as u64 }))
     }

@@ -17,7 +17,7 @@ use super::{CURSOR, Cursors, Handle, PublishOptions, STRAY};
 use crate::peer::queues::{DeadLetter, Request, Response};
 
 /// The pauses after failed rounds.
-pub(super) const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
+pub(super) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
 /// Messages that a round routes, and dead letters that it sends to one target.
 const ROUND_MAX: usize = 256;
 /// Bytes of letters in one go.

@@ -9,10 +9,10 @@ use model::stream::Position;
 use model::subject;
 use wire::kafka::batch::Record;
 
-use super::{Cursors, Seen};
+use super::{Cursors, ReadWatermark};
 use crate::base::message::ROUTING_KEY;
 use crate::base::message::unpacker::Unpacker;
-use crate::peer::streams::{Packed, Unserved};
+use crate::peer::streams::{CallError, Packed};
 use crate::router::LocalPartition;
 
 /// The records of one page, and the bytes of its batches unless the first is larger.
@@ -22,7 +22,7 @@ pub(super) const PAGE_BYTES: usize = 1 << 20;
 const SUBJECT_BYTES_MAX: usize = wire::nats::LINE_BYTES_MAX;
 
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct StreamEntry {
     pub position: Position,
     pub record: Record,
     /// The batch that holds the record.
@@ -31,25 +31,25 @@ pub struct Entry {
 
 #[derive(Clone, Debug)]
 pub struct Page {
-    pub entries: Vec<Entry>,
+    pub entries: Vec<StreamEntry>,
     /// The offsets of the span that the page has left out. A reader goes on at their start, even if there are none.
     pub rest: Range<i64>,
     /// The number of records among them; of a compacted topic, an upper bound.
     pub left: u64,
     /// For [`Cursors::wait`].
-    pub seen: Seen,
+    pub seen: ReadWatermark,
 }
 
 /// The result of reading wanted offsets.
 #[derive(Default)]
 pub(super) struct Fetched {
     /// Ascending, and without the offsets that have no record.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<StreamEntry>,
     /// The first wanted offset that did not fit; `None` if all did.
     pub(super) stopped_at: Option<i64>,
 }
 
-impl Entry {
+impl StreamEntry {
     /// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
     pub fn subject(&self, stream: &str) -> Cow<'_, str> {
         fn valid(bytes: &[u8]) -> Option<&str> {
@@ -71,8 +71,8 @@ impl Cursors {
         local: &LocalPartition,
         wanted: &[i64],
         bytes_max: usize,
-    ) -> Result<Fetched, Unserved> {
-        let found = self.records(local, wanted, bytes_max).await.map_err(|_| Unserved::Again)?;
+    ) -> Result<Fetched, CallError> {
+        let found = self.records(local, wanted, bytes_max).await.map_err(|_| CallError::Retry)?;
         let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
 
         let mut unpacker = Unpacker::default();
@@ -93,11 +93,11 @@ impl Cursors {
             let present = records.into_iter().filter(|(record, ..)| stream.has(record.offset, machine.extent()));
             let identified = present.map(|(record, time_ms, batch)| {
                 let position = Position { offset: record.offset, id: stream.id_of(record.offset, time_ms) };
-                Entry { position, record, batch }
+                StreamEntry { position, record, batch }
             });
             identified.collect()
         });
-        Ok(Fetched { entries: entries.ok_or(Unserved::Again)?, stopped_at })
+        Ok(Fetched { entries: entries.ok_or(CallError::Retry)?, stopped_at })
     }
 }
 
@@ -118,7 +118,7 @@ impl Page {
     pub(super) fn pack(self) -> (Packed, Vec<Bytes>) {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut records = Vec::with_capacity(self.entries.len());
-        for Entry { position, batch, .. } in self.entries {
+        for StreamEntry { position, batch, .. } in self.entries {
             if parts.last().is_none_or(|last| last.as_ptr() != batch.as_ptr()) {
                 parts.push(batch);
             }
@@ -131,7 +131,7 @@ impl Page {
         let mut unpacker = Unpacker::default();
         let entries = packed.records.into_iter().filter_map(|(position, part)| {
             let batch = parts.get(part as usize)?.clone();
-            Some(Entry { position, record: unpacker.record(&batch, position.offset)?, batch })
+            Some(StreamEntry { position, record: unpacker.record(&batch, position.offset)?, batch })
         });
         Self { entries: entries.collect(), rest: packed.rest, left: packed.left, seen: packed.seen }
     }

@@ -13,8 +13,8 @@ use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
 use super::queue::gateway::{ANSWER, late};
 use super::types::Credit;
 use super::{
-    ConsumeError, Cursors, Delivered, Entry, Events, Mark, Page, QueueEvent, Seen, Span, Stream, StreamError,
-    Subscription,
+    ConsumeError, Cursors, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry,
+    StreamError, StreamHandle, Subscription,
 };
 use crate::access::{Permit, Read};
 
@@ -59,7 +59,7 @@ impl HeaderFilter {
 
 struct Reader {
     cursors: Cursors,
-    stream: Permit<Read, Stream>,
+    stream: Permit<Read, StreamHandle>,
     filter: Option<HeaderFilter>,
     /// The offset at which the next read begins.
     next: i64,
@@ -77,13 +77,16 @@ impl Cursors {
         spec: ReaderSpec,
         events: Events,
     ) -> Result<Subscription, ConsumeError> {
-        let stream = Stream::permit_of(queue.clone());
+        let stream = StreamHandle::permit_of(queue.clone());
         let next = match spec.start {
             ReaderStart::Offset(offset) => offset.max(0),
-            ReaderStart::TimeMs(time) => self.look(queue, Span::tail(Mark::TimeMs(time), 0)).await?.rest.start,
-            ReaderStart::End => self.look(queue, Span::tail(Mark::END, 0)).await?.rest.start,
+            ReaderStart::TimeMs(time) => {
+                self.look(queue, ReadRange::tail(RangeBound::TimeMs(time), 0)).await?.rest.start
+            }
+            ReaderStart::End => self.look(queue, ReadRange::tail(RangeBound::END, 0)).await?.rest.start,
             ReaderStart::LastBatch => {
-                let page = self.look(queue, Span { backwards: true, ..Span::tail(Mark::START, 1) }).await?;
+                let page =
+                    self.look(queue, ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) }).await?;
                 let header = page.entries.first().and_then(|last| BatchHeader::parse(&last.batch).ok());
                 header.map_or(page.seen.next, |header| header.base_offset)
             }
@@ -96,9 +99,9 @@ impl Cursors {
     }
 
     /// One page, from a leader that has asked its quorum, within the time that a queue's client waits.
-    pub async fn look(&self, queue: &Permit<Read, Arc<Queue>>, span: Span) -> Result<Page, ConsumeError> {
-        let stream = Stream::permit_of(queue.clone());
-        let read = timeout(ANSWER, self.read(&stream, Span { confirmed: true, ..span })).await;
+    pub async fn look(&self, queue: &Permit<Read, Arc<Queue>>, span: ReadRange) -> Result<Page, ConsumeError> {
+        let stream = StreamHandle::permit_of(queue.clone());
+        let read = timeout(ANSWER, self.read(&stream, ReadRange { confirmed: true, ..span })).await;
         read.map_err(|_elapsed| late())?.map_err(|error| match error {
             StreamError::Deleted => ConsumeError::NotFound,
             other => ConsumeError::Unavailable(other.to_string()),
@@ -128,7 +131,7 @@ impl Reader {
     async fn deliver(&mut self) -> Result<(), StreamError> {
         loop {
             let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
-            let span = Span::tail(Mark::Offset(self.next), count);
+            let span = ReadRange::tail(RangeBound::Offset(self.next), count);
             let Page { entries, rest, seen, .. } = match self.cursors.read(&self.stream, span).await {
                 Err(StreamError::Unavailable(_)) => continue,
                 page => page?,
@@ -142,7 +145,7 @@ impl Reader {
             }
 
             if rest.is_empty() {
-                self.cursors.wait(&self.stream, Seen { next: self.next, ..seen }).await?;
+                self.cursors.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             } else {
                 // A filter may pass nothing of many cached pages.
                 tokio::task::yield_now().await;
@@ -150,7 +153,7 @@ impl Reader {
         }
     }
 
-    fn wants(&self, entry: &Entry) -> bool {
+    fn wants(&self, entry: &StreamEntry) -> bool {
         entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
     }
 
@@ -168,7 +171,7 @@ impl Reader {
     }
 }
 
-fn delivered(entry: Entry) -> Delivered {
+fn delivered(entry: StreamEntry) -> Delivered {
     let is_shared = BatchHeader::parse(&entry.batch).is_ok_and(|header| header.record_count > 1);
     let own = if is_shared { own_batch(&entry.record) } else { None };
     Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record: own.unwrap_or(entry.batch) }

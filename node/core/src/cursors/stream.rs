@@ -11,16 +11,16 @@ use crate::access::{Guarded, Permit, on_topic_of};
 
 /// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
 #[derive(Clone, Debug)]
-pub struct Stream(pub(super) Arc<Queue>);
+pub struct StreamHandle(pub(super) Arc<Queue>);
 
 /// A cursor of a log, which need not exist.
 #[derive(Clone, Debug)]
 pub struct NamedCursor {
-    pub stream: Stream,
+    pub stream: StreamHandle,
     pub name: String,
 }
 
-impl Stream {
+impl StreamHandle {
     /// `None` if the topic has no such partition, or holds no records.
     pub fn of_partition(image: &Image, topic: &Topic, index: PartitionIndex) -> Option<Self> {
         let plain = Queue::of_partition(topic, index)?;
@@ -55,7 +55,7 @@ impl Stream {
     }
 }
 
-impl Guarded for Stream {
+impl Guarded for StreamHandle {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         match image.topic_by_id(self.0.topic) {
             Some(topic) if self.0.spec.stream != Some(Origin::Redis) => topic.rights(operation, image),

@@ -13,7 +13,7 @@ use crate::peer::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
     QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
-use crate::peer::streams::{Call, Outcome, Unserved};
+use crate::peer::streams::{Call, CallError, Outcome};
 
 const ATTACHMENT: Attachment = Attachment { session: u64::MAX / 3, number: 2 };
 const ITEM: Item = Item { consumer: 4, offset: 300, failures: 2, redelivered: true, part: 1 };
@@ -116,7 +116,7 @@ fn responses() {
             NotHere: Response::NotHere;
             Full: Response::Full;
             Appended: Response::Appended(vec![Ok(Some(AT)), Ok(None), Err(Unpublished::Full)]);
-            Stream: Response::Stream(Ok(Outcome::Changed(1))), Response::Stream(Err(Unserved::Again));
+            Stream: Response::Stream(Ok(Outcome::Changed(1))), Response::Stream(Err(CallError::Retry));
         });
         variants!(golden, Unpublished {
             Full: Unpublished::Full;

@@ -2,21 +2,22 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerView, CursorView, Delivered, Id, IdRefusal, LeasesView, Pending, Position, Progress, Receipt,
-    Refusal, Rules, StreamView, Terms, Unmet, Usage, Verdict,
+    Claimed, ConsumerView, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView, Pending, Position,
+    Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Usage,
 };
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    Call, Claim, Claimable, CursorCall, Delivery, Fit, Keep, Last, Leased, Mark, NotPulled, Outcome, Packed,
-    PendingQuery, Pull, Seen, Span, Start, Take, Trim, Unserved,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, CursorCall, CursorStart, Delivery, Leased, Outcome, Packed,
+    PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest,
+    TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
 const TOKEN: u64 = u64::MAX / 3;
 const ID: Id = Id { ms: NOW as u64, seq: 301 };
 pub(super) const AT: Position = Position { offset: 300, id: ID };
-const SEEN: Seen = Seen { next: 301, applied: 70_000 };
+const SEEN: ReadWatermark = ReadWatermark { next: 301, applied: 70_000 };
 
 fn name() -> String {
     "workers".to_owned()
@@ -25,55 +26,58 @@ fn name() -> String {
 #[test]
 fn calls() {
     check("17/stream-calls", |golden| {
-        let trim = |keep| Call::Trim(Trim { keep, as_of: Some(301), block: 100, limit: Some(10_000) });
-        let back = Span { to: Mark::TimeMs(NOW), backwards: true, ..Span::tail(Mark::Id(ID), 100) };
+        let trim = |keep| Call::Trim(TrimRequest { keep, as_of: Some(301), block: 100, limit: Some(10_000) });
+        let back =
+            ReadRange { to: RangeBound::TimeMs(NOW), backwards: true, ..ReadRange::tail(RangeBound::Id(ID), 100) };
         variants!(golden, Call {
             Describe: Call::Describe;
-            Read: Call::Read(Span::tail(Mark::START, 100)), Call::Read(back);
+            Read: Call::Read(ReadRange::tail(RangeBound::START, 100)), Call::Read(back);
             Fetch: Call::Fetch(vec![5, 300]);
             Wait: Call::Wait { cursor: Some(name()), seen: SEEN };
-            Trim: trim(Keep::Newest(1_000)), trim(Keep::From(ID));
+            Trim: trim(TrimStrategy::Newest(1_000)), trim(TrimStrategy::From(ID));
             Remove: Call::Remove(vec![ID]);
-            SetLast: Call::SetLast(Last { id: ID, added: Some(301), removed: Some(Id::ZERO) });
+            SetLast: Call::SetLast(StreamCounters { id: ID, added: Some(301), removed: Some(Id::ZERO) });
             Cursors: Call::Cursors;
-            Open: Call::Open { name: name(), token: TOKEN, from: Start::After { id: ID, read: Some(301) } };
+            Open: Call::Open { name: name(), token: TOKEN, from: CursorStart::After { id: ID, read: Some(301) } };
             Cursor: Call::Cursor(name(), CursorCall::Describe);
             Usage: Call::Usage;
             Search: Call::Search(back, "orders.>".to_owned());
             Erase: Call::Erase(vec![AT]);
-            OpenWith: Call::OpenWith { name: name(), token: TOKEN, from: Start::Offset(300), rules: Named::default() };
+            OpenWith: Call::OpenWith { name: name(), token: TOKEN, from: CursorStart::Offset(300), rules: Named::default() };
         });
 
-        let claim =
-            |of| CursorCall::Claim { claim: Claim { consumer: name(), of, terms: Terms::default() }, token: TOKEN };
+        let claim = |of| CursorCall::Claim {
+            claim: ClaimRequest { consumer: name(), of, terms: Terms::default() },
+            token: TOKEN,
+        };
         let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
-        let fit = Fit { bytes: 1 << 20, overhead: 300, is_strict: true };
-        let pull = Pull { take: Take { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
+        let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
+        let pull = Pull { take: TakeRequest { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
         variants!(golden, CursorCall {
             Describe: CursorCall::Describe;
             Consumers: CursorCall::Consumers { after: Some(name()) };
             Pending: CursorCall::Pending(pending);
-            Take: CursorCall::Take { take: Take { consumer: name(), count: 100 }, token: TOKEN };
-            Claim: claim(Claimable::Ids(vec![ID])), claim(Claimable::Scan { from: ID, count: 100, looks: 1_000 });
+            Take: CursorCall::Take { take: TakeRequest { consumer: name(), count: 100 }, token: TOKEN };
+            Claim: claim(ClaimTarget::Ids(vec![ID])), claim(ClaimTarget::Scan { from: ID, count: 100, looks: 1_000 });
             Accept: CursorCall::Accept(vec![ID]);
-            Seek: CursorCall::Seek(Start::Offset(300));
+            Seek: CursorCall::Seek(CursorStart::Offset(300));
             Configure: CursorCall::Configure(vec![("pins".to_owned(), "true".to_owned())]);
             AddConsumer: CursorCall::AddConsumer(name());
             RemoveConsumer: CursorCall::RemoveConsumer(name());
             Revive: CursorCall::Revive(300);
-            Close: CursorCall::Close { born: 70_000 };
+            Close: CursorCall::Close { generation: 70_000 };
             Pull: CursorCall::Pull { pull: pull.clone(), token: TOKEN };
-            Settle: CursorCall::Settle(vec![Receipt { offset: 300, deliveries: 2, verdict: Verdict::Accept }]);
+            Settle: CursorCall::Settle(vec![Receipt { offset: 300, deliveries: 2, verdict: LeaseVerdict::Accept }]);
             Skip: CursorCall::Skip(Ranges::of([(5, 300)]));
-            SetRules: CursorCall::SetRules { born: 70_000, rules: Named::default() };
+            SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
         });
     });
 }
 
-fn cursor() -> CursorView {
-    CursorView {
+fn cursor() -> NamedCursorView {
+    NamedCursorView {
         name: name(),
-        born: 70_000,
+        generation: 70_000,
         rules: Rules { pins: true, ..Rules::default() },
         progress: Progress {
             after: Id::ZERO,
@@ -97,9 +101,9 @@ fn cursor() -> CursorView {
     }
 }
 
-fn cursor_with_leases() -> CursorView {
+fn cursor_with_leases() -> NamedCursorView {
     let (delivered, floor) = (Delivered { sequence: 302, next: 301 }, Delivered { sequence: 4, next: 5 });
-    CursorView { leases: LeasesView { delivered, floor, redelivered: 1, active_ms: Some(NOW) }, ..cursor() }
+    NamedCursorView { leases: LeasesView { delivered, floor, redelivered: 1, active_ms: Some(NOW) }, ..cursor() }
 }
 
 #[test]
@@ -123,42 +127,42 @@ fn outcomes() {
             Usage: Outcome::Usage(Report(usage));
             Pulled: Outcome::Pulled(page(), leased.clone());
         });
-        variants!(golden, Unserved {
-            Again: Unserved::Again;
-            Refused: Unserved::Refused(Refusal::Exists);
-            CursorsMax: Unserved::CursorsMax(50_000);
-            NotPulled: Unserved::NotPulled(NotPulled::Reconfigured), Unserved::NotPulled(NotPulled::TooLarge);
+        variants!(golden, CallError as Unserved {
+            Retry as Again: CallError::Retry;
+            Refused: CallError::Refused(StreamRefusal::Exists);
+            CursorsMax: CallError::CursorsMax(50_000);
+            NotPulled: CallError::NotPulled(PullError::Reconfigured), CallError::NotPulled(PullError::TooLarge);
         });
-        variants!(golden, Refusal {
-            NoCursor: Refusal::NoCursor;
-            Exists: Refusal::Exists;
-            TooManyCursors: Refusal::TooManyCursors;
-            LongName: Refusal::LongName;
-            CursorFull: Refusal::CursorFull;
-            LogFull: Refusal::LogFull;
-            StreamFull: Refusal::StreamFull;
-            NotOwnTopic: Refusal::NotOwnTopic;
-            Id: Refusal::Id(IdRefusal::Exhausted);
-            Invalid: Refusal::Invalid(model::cursor::ackset::Refusal::OutOfRange);
+        variants!(golden, StreamRefusal as Refusal {
+            NoCursor: StreamRefusal::NoCursor;
+            Exists: StreamRefusal::Exists;
+            TooManyCursors: StreamRefusal::TooManyCursors;
+            LongName: StreamRefusal::LongName;
+            CursorFull: StreamRefusal::CursorFull;
+            LogFull: StreamRefusal::LogFull;
+            StreamFull: StreamRefusal::StreamFull;
+            NotOwnTopic: StreamRefusal::NotOwnTopic;
+            Id: StreamRefusal::Id(IdRefusal::Exhausted);
+            Invalid: StreamRefusal::Invalid(model::cursor::ackset::AckSetRefusal::OutOfRange);
         });
         variants!(golden, IdRefusal {
             NotGreater: IdRefusal::NotGreater;
             Exhausted: IdRefusal::Exhausted;
             NotOwnTopic: IdRefusal::NotOwnTopic;
             StreamFull: IdRefusal::StreamFull;
-            Unmet: IdRefusal::Unmet(Unmet::Sealed);
+            Unmet: IdRefusal::Unmet(UnmetCondition::Sealed);
         });
-        variants!(golden, Unmet {
-            Duplicate: Unmet::Duplicate(300);
-            Unexpected: Unmet::Unexpected(300);
-            UnexpectedOnce: Unmet::UnexpectedOnce;
-            Unchecked: Unmet::Unchecked;
-            MessagesMax: Unmet::MessagesMax;
-            BytesMax: Unmet::BytesMax;
-            PerKeyMax: Unmet::PerKeyMax;
-            KeysMax: Unmet::KeysMax;
-            NeedsKey: Unmet::NeedsKey;
-            Sealed: Unmet::Sealed;
+        variants!(golden, UnmetCondition as Unmet {
+            Duplicate: UnmetCondition::Duplicate(300);
+            Unexpected: UnmetCondition::Unexpected(300);
+            WrongLastMessageId as UnexpectedOnce: UnmetCondition::WrongLastMessageId;
+            Unchecked: UnmetCondition::Unchecked;
+            MessagesMax: UnmetCondition::MessagesMax;
+            BytesMax: UnmetCondition::BytesMax;
+            PerKeyMax: UnmetCondition::PerKeyMax;
+            KeysMax: UnmetCondition::KeysMax;
+            NeedsKey: UnmetCondition::NeedsKey;
+            Sealed: UnmetCondition::Sealed;
         });
     });
 }

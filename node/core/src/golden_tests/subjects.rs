@@ -1,6 +1,6 @@
 //! What nodes tell each other of subjects.
 use super::{check, pin, variants};
-use crate::peer::subjects::{Batch, Interest, Role, Source, Taken};
+use crate::peer::subjects::{Batch, Interest, PushConsumer, Role, Taken};
 
 #[test]
 fn batches() {
@@ -12,7 +12,7 @@ fn batches() {
         variants!(golden, Role {
             Subscriber: Role::Subscriber;
             Member: Role::Member("workers".to_owned());
-            Source: Role::Source(Source { stream: "ORDERS".to_owned(), cursor: "mail".to_owned(), born: 70_000 });
+            Source: Role::Source(PushConsumer { stream: "ORDERS".to_owned(), cursor: "mail".to_owned(), generation: 70_000 });
         });
     });
 }

@@ -14,7 +14,7 @@ const TOPIC: TopicId = TopicId([7; 16]);
 #[test]
 fn requests() {
     check("16/tools-requests", |golden| {
-        let filter = Filter { key: "k".into(), header: "h=1".into(), value: "v".into() };
+        let filter = RecordFilter { key: "k".into(), header: "h=1".into(), value: "v".into() };
         let spot = Spot { topic: TOPIC, partition: PartitionIndex(2) };
         let offset = Offset {
             offset: 300,
@@ -32,14 +32,14 @@ fn requests() {
             DeadLetterRoutes: Request::DeadLetterRoutes;
             ResetGroup: Request::ResetGroup("readers".into(), vec![(spot, offset)]);
             DeleteGroup: Request::DeleteGroup("readers".into());
-            History: Request::History(Subject::Cluster, Span::Hour), Request::History(Subject::Cluster, Span::Day);
+            History: Request::History(ChartTarget::Cluster, Span::Hour), Request::History(ChartTarget::Cluster, Span::Day);
             Value: Request::Value { log: LOG, offset: 5, from: 3, count: 20 };
         });
-        variants!(golden, Subject {
-            Cluster: Subject::Cluster;
-            Group: Subject::Group("readers".into());
-            Queue: Subject::Queue(LOG);
-            Topic: Subject::Topic(TOPIC);
+        variants!(golden, ChartTarget as Subject {
+            Cluster: ChartTarget::Cluster;
+            Group: ChartTarget::Group("readers".into());
+            Queue: ChartTarget::Queue(LOG);
+            Topic: ChartTarget::Topic(TOPIC);
         });
     });
 }
@@ -75,7 +75,7 @@ fn responses() {
             Peeked { offset: 2, state: PeekState::Unacked, failures: 1, not_before: None, expires_at: None, part: 0 };
         let states = StateCounts { ready: 1, unacked: 2, delayed: 3, dead: 4, settled: 5 };
         let point = Point { written: 0.5, consumed: 1.0, waiting: 2.0 };
-        let cursor = CursorView {
+        let cursor = QueueCursorView {
             start: 1,
             strip: vec![Stretch { from: 2, end: 17, states }],
             messages: vec![MessageView { peeked, holder: Some(holder), record: None }],

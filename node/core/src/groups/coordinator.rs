@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
-use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Refusal, Reply, Who};
+use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, GrowthRefusal, Reply, Who};
 use model::limits::{COMMAND_BYTES_MAX, GROUP_ID_BYTES_MAX};
 use model::planted::{self, Bug};
 use model::tally::Tally;
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until};
 use self::volatile::{Alarm, Alarms, Session, VolatileGroup, Waiting};
 use crate::base::Context;
 use crate::router::LocalPartition;
-use crate::router::shard::{Denied, GroupRequest, Joined, Joining, ReplySender, Synced};
+use crate::router::shard::{CoordinatorError, GroupRequest, JoinRequest, JoinResult, ReplySender, SyncResult};
 
 /// Commands and bytes of one proposal.
 const TURN_COMMANDS: usize = 1024;
@@ -40,8 +40,8 @@ const MEMBERS_MAX: usize = 50_000;
 
 /// What to do once a command is decided.
 enum After {
-    Join(Who, ReplySender<Joined>),
-    Sync(Who, ReplySender<Synced>),
+    Join(Who, ReplySender<JoinResult>),
+    Sync(Who, ReplySender<SyncResult>),
     /// Also holds the version of the image in which the member's topics were resolved.
     Beat(Who, ReplySender<(String, Beaten)>, u64),
     Run(Option<Who>, ReplySender<Reply>),
@@ -145,11 +145,17 @@ impl Coordinator {
             self.in_flight.as_mut().map(|in_flight| std::mem::take(&mut in_flight.afters)).unwrap_or_default();
         let queued = std::mem::take(&mut self.queue);
         for after in proposed.into_iter().map(|(_, after)| after).chain(queued.into_iter().map(|(_, after)| after)) {
-            after.deny(&Denied::NotCoordinator);
+            after.deny(&CoordinatorError::NotCoordinator);
         }
         for volatile in std::mem::take(&mut self.groups).into_values() {
-            volatile.joins.into_values().for_each(|waiting| drop(waiting.reply_to.send(Err(Denied::NotCoordinator))));
-            volatile.syncs.into_values().for_each(|waiting| drop(waiting.reply_to.send(Err(Denied::NotCoordinator))));
+            volatile
+                .joins
+                .into_values()
+                .for_each(|waiting| drop(waiting.reply_to.send(Err(CoordinatorError::NotCoordinator))));
+            volatile
+                .syncs
+                .into_values()
+                .for_each(|waiting| drop(waiting.reply_to.send(Err(CoordinatorError::NotCoordinator))));
         }
         self.alarms = Alarms::default();
     }
@@ -167,7 +173,7 @@ impl Coordinator {
     fn take(&mut self, request: GroupRequest) {
         if self.term.is_none() {
             let leads = self.local.role().is_leader;
-            return request.deny(if leads { &Denied::Loading } else { &Denied::NotCoordinator });
+            return request.deny(if leads { &CoordinatorError::Loading } else { &CoordinatorError::NotCoordinator });
         }
         match request {
             GroupRequest::Join(joining, reply_to) => self.take_join(joining, reply_to),
@@ -180,7 +186,7 @@ impl Coordinator {
                 if matches!(answer, Ok(()) | Err(Code::RebalanceInProgress)) {
                     self.touch(&who);
                 }
-                let _gone = reply_to.send(answer.map_err(Denied::from));
+                let _gone = reply_to.send(answer.map_err(CoordinatorError::from));
             }
             GroupRequest::Beat(beating, reply_to) => self.take_beat(beating, reply_to),
             GroupRequest::Run(command @ Command::Commit(_), reply_to) if planted::is(Bug::CommitUncommitted) => {
@@ -202,8 +208,8 @@ impl Coordinator {
     }
 
     /// Queues a join, after giving the member an id if it has none (KIP-394).
-    fn take_join(&mut self, joining: Joining, reply_to: ReplySender<Joined>) {
-        let Joining { mut join, comes_again } = joining;
+    fn take_join(&mut self, joining: JoinRequest, reply_to: ReplySender<JoinResult>) {
+        let JoinRequest { mut join, comes_again } = joining;
         let timeout = Duration::from_millis(u64::try_from(join.member.session_timeout_ms).unwrap_or(0));
         let checked = self.read(|machine| machine.check_ids(&join.who, join.who.member.is_empty()));
         if let Some(Err(refusal)) = checked {
@@ -222,7 +228,7 @@ impl Coordinator {
                 let id = join.who.member;
                 volatile.sessions.insert(id.clone(), Session { promised: true, ..Session::new(deadline, timeout) });
                 self.alarms.set(deadline, Alarm::Session(join.who.group, id.clone()));
-                return drop(reply_to.send(Err(Denied::MemberIdRequired(id))));
+                return drop(reply_to.send(Err(CoordinatorError::MemberIdRequired(id))));
             }
         }
         let who = join.who.clone();
@@ -271,7 +277,7 @@ impl Coordinator {
     }
 
     /// Encodes a command if the shard has room for it. Also returns the most bytes that it can add to the shard.
-    fn admit(&mut self, command: &Command) -> Result<(Bytes, usize), Refusal> {
+    fn admit(&mut self, command: &Command) -> Result<(Bytes, usize), GrowthRefusal> {
         let tally = &mut self.tally;
         let admitted = self.local.raft().coordinator(|machine| machine.admit(command, tally));
         let growth = admitted.unwrap_or(Ok(0))?;
@@ -280,11 +286,11 @@ impl Coordinator {
             return Ok((body, growth));
         }
         self.tally.landed(growth);
-        Err(Refusal::Full(Code::GroupMaxSizeReached))
+        Err(GrowthRefusal::Full(Code::GroupMaxSizeReached))
     }
 
     /// Answers a command that the shard has no room for, as if the group had refused it.
-    fn refuse(&mut self, group: &str, after: After, why: &Denied) {
+    fn refuse(&mut self, group: &str, after: After, why: &CoordinatorError) {
         match &after {
             After::Beat(who, ..) => self.session(who).into_iter().for_each(|session| session.beats = false),
             After::Refresh => {
@@ -324,10 +330,12 @@ impl Coordinator {
             }
             match outcome {
                 Ok(Proposed { reply: MachineReply::Coordinator(reply), .. }) => self.follow_up(after, reply, now),
-                Ok(_dead) => after.deny(&Denied::Unavailable),
-                Err(ProposeError::NotLeader { .. } | ProposeError::Lost { .. }) => after.deny(&Denied::NotCoordinator),
-                Err(ProposeError::Busy | ProposeError::Closed(_)) => after.deny(&Denied::Unavailable),
-                Err(ProposeError::Level(refusal)) => after.deny(&Denied::Level(refusal)),
+                Ok(_dead) => after.deny(&CoordinatorError::Unavailable),
+                Err(ProposeError::NotLeader { .. } | ProposeError::Lost { .. }) => {
+                    after.deny(&CoordinatorError::NotCoordinator)
+                }
+                Err(ProposeError::Busy | ProposeError::Closed(_)) => after.deny(&CoordinatorError::Unavailable),
+                Err(ProposeError::Level(refusal)) => after.deny(&CoordinatorError::Level(refusal)),
             }
         }
         for (group, only_joined) in touched {
@@ -359,13 +367,13 @@ impl Coordinator {
             (After::Sync(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
             (After::Nothing, Reply::Forgotten(count)) if count > 0 => self.expire_offsets(),
             (After::Nothing | After::Refresh, _) => {}
-            (after, _) => after.deny(&Denied::Unavailable),
+            (after, _) => after.deny(&CoordinatorError::Unavailable),
         }
     }
 }
 
 impl GroupRequest {
-    fn deny(self, why: &Denied) {
+    fn deny(self, why: &CoordinatorError) {
         match self {
             GroupRequest::Join(_, reply_to) => After::Join(Who::default(), reply_to).deny(why),
             GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
@@ -383,7 +391,7 @@ impl After {
         matches!(self, After::Refresh) || matches!(self, After::Beat(.., looked_up_in) if *looked_up_in < image)
     }
 
-    fn deny(self, why: &Denied) {
+    fn deny(self, why: &CoordinatorError) {
         match self {
             After::Join(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             After::Sync(_, reply_to) => drop(reply_to.send(Err(why.clone()))),

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use wire::kafka::subscription;
 
 use super::trend::Trend;
-use super::{ConsumerGroup, Denied, GroupMember, Groups, NotReported, PartitionLag};
+use super::{ConsumerGroup, CoordinatorError, GroupMember, Groups, NotReported, PartitionLag};
 use crate::base::Gathered;
 use crate::log::bounds;
 use crate::peer::questions::OffsetLookup;
@@ -144,7 +144,7 @@ impl Groups {
     }
 
     /// The report of one group coordinated here; empty if the group does not exist.
-    pub(crate) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, Denied> {
+    pub(crate) async fn group_coordinated_here(&self, id: &str) -> Result<Vec<ConsumerGroup>, CoordinatorError> {
         let mut report = self.read_group(id, |group| group.map(|group| self.report(id, group))).await?;
         self.look_up(report.as_mut_slice(), |row| row.committed).await;
         let mut lags = self.0.lags.lock();

@@ -13,12 +13,12 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
-use super::{CHECK_INTERVAL, COORDINATOR_TIMEOUT, ConsumerGroup, Denied, Groups, NotReported};
+use super::{CHECK_INTERVAL, COORDINATOR_TIMEOUT, ConsumerGroup, CoordinatorError, Groups, NotReported};
 use crate::access::{self, Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
 use crate::log::{NoPartition, chosen_partitions};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{DeleteGroup, ResetGroup};
 
 /// Offsets in one commit: with the longest topic names they still fit a question.
@@ -123,7 +123,7 @@ impl Groups {
     /// Deletes a group without members, and returns the group as it was.
     pub async fn delete_group(
         &self,
-        id: Permit<Delete, access::GroupId<'_>>,
+        id: Permit<Delete, access::GroupName<'_>>,
         dry_run: bool,
     ) -> Result<ConsumerGroup, NotChanged> {
         let id = id.0;
@@ -204,30 +204,30 @@ impl Groups {
     }
 
     /// Commits offsets from outside a group that this node coordinates.
-    pub(crate) async fn reset_here(&self, group: &str, offsets: Vec<(Spot, Offset)>) -> Result<(), Refusal> {
+    pub(crate) async fn reset_here(&self, group: &str, offsets: Vec<(Spot, Offset)>) -> Result<(), RemoteError> {
         let who = Who { group: group.to_owned(), member: String::new(), instance: None, generation: -1 };
         self.change_here(group, Command::Commit(Commit { who, offsets })).await
     }
 
-    pub(crate) async fn delete_here(&self, group: &str) -> Result<(), Refusal> {
+    pub(crate) async fn delete_here(&self, group: &str) -> Result<(), RemoteError> {
         self.change_here(group, Command::DeleteGroup(group.to_owned())).await
     }
 
-    async fn change_here(&self, group: &str, command: Command) -> Result<(), Refusal> {
+    async fn change_here(&self, group: &str, command: Command) -> Result<(), RemoteError> {
         // The first reset in a cluster creates the shards, whose leaders are loading for a moment.
         let deadline = Instant::now() + COORDINATOR_TIMEOUT;
         let command = Permit::node(command);
         let mut reply = self.group_command(group, command.clone()).await;
-        while reply == Err(Denied::Loading) && Instant::now() < deadline {
+        while reply == Err(CoordinatorError::Loading) && Instant::now() < deadline {
             sleep(CHECK_INTERVAL).await;
             reply = self.group_command(group, command.clone()).await;
         }
 
-        match reply.map_err(Refusal::failed)? {
-            Reply::Done(Err(Code::UnknownMemberId | Code::NonEmptyGroup)) => Err(Refusal::GroupHasMembers),
-            Reply::Done(Err(Code::GroupIdNotFound)) => Err(Refusal::NoSuchGroup),
-            Reply::Done(result) => result.map_err(Refusal::failed),
-            other => Err(Refusal::Failed(format!("the coordinator's machine replied {other:?}"))),
+        match reply.map_err(RemoteError::failed)? {
+            Reply::Done(Err(Code::UnknownMemberId | Code::NonEmptyGroup)) => Err(RemoteError::GroupHasMembers),
+            Reply::Done(Err(Code::GroupIdNotFound)) => Err(RemoteError::NoSuchGroup),
+            Reply::Done(result) => result.map_err(RemoteError::failed),
+            other => Err(RemoteError::Failed(format!("the coordinator's machine replied {other:?}"))),
         }
     }
 }
@@ -236,8 +236,8 @@ impl Groups {
 fn not_changed(group: &str, error: AskError) -> NotChanged {
     let group = group.to_owned();
     match error {
-        AskError::Refused(Refusal::GroupHasMembers) => NotChanged::HasMembers { group, members: Vec::new() },
-        AskError::Refused(Refusal::NoSuchGroup) => NotChanged::NoGroup(group),
+        AskError::Refused(RemoteError::GroupHasMembers) => NotChanged::HasMembers { group, members: Vec::new() },
+        AskError::Refused(RemoteError::NoSuchGroup) => NotChanged::NoGroup(group),
         error => NotChanged::Coordinator(error.into()),
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct FairShare(Budget);
 
 /// Bytes taken from a [`Budget`], given back on drop.
 #[derive(Debug)]
-pub struct Taken(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct MemoryPermit(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
 #[derive(Clone)]
 struct Share {
@@ -51,25 +51,25 @@ impl Budget {
     }
 
     /// Waits for room for a frame of `bytes`.
-    pub async fn frame(&self, bytes: usize) -> Taken {
+    pub async fn frame(&self, bytes: usize) -> MemoryPermit {
         let share = if bytes <= SMALL_BYTES { &self.small } else { &self.large };
         share.take(bytes).await
     }
 
     /// Waits for the single permit to exceed the budget.
-    pub async fn beyond(&self) -> Taken {
+    pub async fn beyond(&self) -> MemoryPermit {
         self.whole.take(UNIT_BYTES).await
     }
 
     /// The allowance of one connection, whose requests are answered in order.
-    pub fn connection(&self) -> Allowance {
+    pub fn connection(&self) -> ConnectionBudget {
         let own = |share: &Share| Own { share: share.clone(), held: Arc::default() };
-        Allowance { small: own(&self.small), large: own(&self.large) }
+        ConnectionBudget { small: own(&self.small), large: own(&self.large) }
     }
 
     /// Takes budget for up to `bytes` of fetched records: a fraction of the free budget at once, or else waits for
     /// `FETCH_LITTLE_BYTES`. Also returns how many bytes may be read.
-    pub async fn fetch(&self, bytes: usize) -> (Taken, usize) {
+    pub async fn fetch(&self, bytes: usize) -> (MemoryPermit, usize) {
         let share = self.fetch.permits.available_permits() / PARTS * UNIT_BYTES;
         let bytes = bytes.clamp(1, share.max(FETCH_LITTLE_BYTES));
         match self.fetch.try_take(bytes) {
@@ -80,7 +80,7 @@ impl Budget {
 
     /// Takes budget for a batch that is larger than its grant. A batch that no grant could hold takes the single
     /// `whole` permit instead, or it would block all fetches until its client has read it.
-    pub async fn fetch_whole(&self, bytes: usize) -> Taken {
+    pub async fn fetch_whole(&self, bytes: usize) -> MemoryPermit {
         let part = self.fetch.units / PARTS * UNIT_BYTES;
         let share = if bytes <= part.max(FETCH_LITTLE_BYTES) { &self.fetch } else { &self.whole };
         share.take(bytes).await
@@ -95,15 +95,15 @@ const FETCH_LITTLE_BYTES: usize = 64 << 10;
 
 /// One connection's part of a [`Budget`]. A connection whose requests get no response, for example without a quorum,
 /// stops reading. Each further such connection takes less, so budget remains for the others.
-pub struct Allowance {
+pub struct ConnectionBudget {
     small: Own,
     large: Own,
 }
 
 /// Room for one request of a connection, given back on drop.
 #[derive(Debug)]
-pub struct Held {
-    taken: Taken,
+pub struct RequestPermit {
+    taken: MemoryPermit,
     by: Arc<Holder>,
 }
 
@@ -118,10 +118,10 @@ struct Holder {
     released: Notify,
 }
 
-impl Allowance {
+impl ConnectionBudget {
     /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
     /// frame is always allowed. Only one caller may wait at a time.
-    pub async fn frame(&self, bytes: usize) -> Held {
+    pub async fn frame(&self, bytes: usize) -> RequestPermit {
         let Own { share, held } = self.own(bytes);
         while held.units.load(Relaxed) > share.permits.available_permits() / PARTS {
             held.released.notified().await;
@@ -130,11 +130,11 @@ impl Allowance {
     }
 
     /// Waits for budget for a frame of a connection that must read on before it can give anything back.
-    pub async fn frame_beyond_part(&self, bytes: usize) -> Held {
+    pub async fn frame_beyond_part(&self, bytes: usize) -> RequestPermit {
         let Own { share, held } = self.own(bytes);
         let taken = share.take(bytes).await;
         held.units.fetch_add(taken.0.num_permits(), Relaxed);
-        Held { taken, by: held.clone() }
+        RequestPermit { taken, by: held.clone() }
     }
 
     fn own(&self, bytes: usize) -> &Own {
@@ -142,7 +142,7 @@ impl Allowance {
     }
 }
 
-impl Drop for Held {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         self.by.units.fetch_sub(self.taken.0.num_permits(), Relaxed);
         self.by.released.notify_one();
@@ -161,7 +161,7 @@ impl Drop for FairShare {
     }
 }
 
-impl Taken {
+impl MemoryPermit {
     /// Gives back what was taken beyond `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         let surplus = self.0.num_permits().saturating_sub(units(bytes));
@@ -175,16 +175,16 @@ impl Share {
         Self { permits: Arc::new(Semaphore::new(units)), units }
     }
 
-    fn try_take(&self, bytes: usize) -> Option<Taken> {
+    fn try_take(&self, bytes: usize) -> Option<MemoryPermit> {
         let wanted = u32::try_from(units(bytes)).ok()?;
-        self.permits.clone().try_acquire_many_owned(wanted).ok().map(Taken)
+        self.permits.clone().try_acquire_many_owned(wanted).ok().map(MemoryPermit)
     }
 
-    async fn take(&self, bytes: usize) -> Taken {
+    async fn take(&self, bytes: usize) -> MemoryPermit {
         let wanted = units(bytes).min(self.units);
         let wanted = u32::try_from(wanted).unwrap_or(u32::MAX);
         match self.permits.clone().acquire_many_owned(wanted).await {
-            Ok(permit) => Taken(permit),
+            Ok(permit) => MemoryPermit(permit),
             Err(_closed) => unreachable!("the semaphore is never closed"),
         }
     }
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     /// Takes budget without waiting. `unconstrained` keeps tokio from forcing a yield.
-    fn at_once(connection: &Allowance, bytes: usize) -> Option<Held> {
+    fn at_once(connection: &ConnectionBudget, bytes: usize) -> Option<RequestPermit> {
         unconstrained(connection.frame(bytes)).now_or_never()
     }
 

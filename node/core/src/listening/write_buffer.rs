@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, SetOnce};
 use tokio::time::timeout;
 
-use super::budget::{Budget, FairShare, Taken};
+use super::budget::{Budget, FairShare, MemoryPermit};
 
 /// How long a client has to read the last bytes.
 pub const LINGER: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ struct State<B> {
     /// The bytes that the writer has taken, until it has written them all.
     writing: usize,
     /// The client's part of the budget, reserved or shared, is held until the client has caught up.
-    reserved: Vec<Taken>,
+    reserved: Vec<MemoryPermit>,
     reserved_bytes: usize,
     share: Option<FairShare>,
     /// Whether a task waits for `emptied`.

@@ -42,13 +42,13 @@ pub enum InvalidBatch {
 }
 
 /// Validates the batches of one request, and limits how many bytes they may decompress to.
-pub struct Admission {
+pub struct BatchValidator {
     allows_zstd: bool,
     now_ms: i64,
     unpacked_left: Cell<usize>,
 }
 
-impl Admission {
+impl BatchValidator {
     /// For the batches of a request of `bytes`, at the time `now_ms`.
     pub fn new(now_ms: i64, bytes: usize) -> Self {
         let unpacked_left = Cell::new(BATCH_BYTES_MAX.max(bytes.saturating_mul(EXPANSION_MAX)));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn admit(records: Bytes, rules: Rules) -> Result<Bytes, InvalidBatch> {
-        Admission::new(0, 0).check(records, rules)
+        BatchValidator::new(0, 0).check(records, rules)
     }
 
     /// The code that the wire format gives to a damaged or oversized batch.
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn zstd_needs_a_client_that_knows_it() {
-        let old_client = Admission::new(0, 0).without_zstd();
+        let old_client = BatchValidator::new(0, 0).without_zstd();
         assert_eq!(old_client.check(batch(Compression::Zstd), RULES), Err(InvalidBatch::Zstd));
         assert!(old_client.check(batch(Compression::Gzip), RULES).is_ok());
         assert!(admit(batch(Compression::Zstd), RULES).is_ok());
@@ -228,7 +228,7 @@ mod tests {
                 builder.push(time, None, None);
             }
             let batch = builder.build().unwrap();
-            let at = |now_ms| Admission::new(now_ms, 0).check(batch.clone(), RULES);
+            let at = |now_ms| BatchValidator::new(now_ms, 0).check(batch.clone(), RULES);
             assert!(at(5_000).is_ok());
             assert_eq!(at(4_999), Err(InvalidBatch::Untimely { now_ms: 4_999, records: vec![4] }));
             assert_eq!(at(0), Err(InvalidBatch::Untimely { now_ms: 0, records: vec![2, 4] }));
@@ -303,7 +303,7 @@ mod tests {
         let mut builder = BatchBuilder::new(Compression::Zstd);
         builder.push(1, None, Some(&vec![0; BATCH_BYTES_MAX / 2]));
         let half = builder.build().unwrap();
-        let request = Admission::new(0, half.len());
+        let request = BatchValidator::new(0, half.len());
         assert!(request.check(half.clone(), RULES).is_ok());
         assert_eq!(format_code(request.check(half, RULES)), ErrorCode::MessageTooLarge);
         assert_eq!(format_code(request.check(batch(Compression::Gzip), RULES)), ErrorCode::MessageTooLarge);

@@ -8,8 +8,8 @@ use model::record::BatchFacts;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{AppendRequest, Appended, Log};
-use crate::base::trace::Operation;
+use super::{AppendRequest, AppendResult, Log};
+use crate::base::trace::TracedOperation;
 use crate::base::{Error, Leader, PartitionRef};
 use crate::router::{AppendJob, Committed, LocalPartition, Refused};
 
@@ -18,12 +18,12 @@ type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
     /// Dropping the future takes nothing back.
-    pub fn append(&self, request: AppendRequest) -> BoxFuture<'static, Result<Appended, Error>> {
+    pub fn append(&self, request: AppendRequest) -> BoxFuture<'static, Result<AppendResult, Error>> {
         self.try_append(request).unwrap_or_else(|error| Box::pin(ready(Err(error))))
     }
 
     /// [`Log::append`] for a caller that must know at once whether the batches are enqueued.
-    pub fn try_append(&self, request: AppendRequest) -> Result<BoxFuture<'static, Result<Appended, Error>>, Error> {
+    pub fn try_append(&self, request: AppendRequest) -> Result<BoxFuture<'static, Result<AppendResult, Error>>, Error> {
         let partition = request.partition;
         let timeout = request.timeout;
         let log = self.clone();
@@ -49,7 +49,7 @@ impl Log {
             if let Some(traced) = traced {
                 let offset = appended.as_ref().ok().map(|appended| appended.base_offset);
                 let result = appended.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
-                traced.log(Operation { op: "produce", offset, result: &result });
+                traced.log(TracedOperation { op: "produce", offset, result: &result });
             }
             appended
         }))
@@ -103,8 +103,8 @@ fn records_in(batch: &Bytes) -> u64 {
     BatchFacts::read(batch).map_or(0, |facts| u64::try_from(facts.record_count).unwrap_or(0))
 }
 
-fn appended(local: &LocalPartition, committed: Committed) -> Appended {
+fn appended(local: &LocalPartition, committed: Committed) -> AppendResult {
     let log_start = local.raft().partition(|machine| machine.log_start()).unwrap_or(-1);
     let Committed { base_offset, stamped_ms: log_append_time_ms, .. } = committed;
-    Appended { base_offset, log_append_time_ms, log_start }
+    AppendResult { base_offset, log_append_time_ms, log_start }
 }

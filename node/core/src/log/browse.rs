@@ -16,11 +16,11 @@ use super::tail::{FOLLOWED_MAX, LOGS_AT_ONCE, READ_TIME};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{Filter, LogState, RecordView, Scan};
+use crate::peer::tools::{LogState, RecordFilter, RecordView, Scan};
 
 /// Which side of a place is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Towards {
+pub enum BrowseDirection {
     Older,
     Newer,
 }
@@ -57,7 +57,7 @@ impl Log {
         topic: &Permit<Read, Arc<Topic>>,
         partition: Option<usize>,
         place: &str,
-        towards: Towards,
+        towards: BrowseDirection,
         count: usize,
     ) -> Result<Browsed, SearchError> {
         let partitions = &topic.partitions[chosen_partitions(topic, partition)?];
@@ -94,7 +94,7 @@ impl Log {
         &self,
         state: Option<&LogState>,
         offset: i64,
-        towards: Towards,
+        towards: BrowseDirection,
         count: usize,
         until: Instant,
     ) -> Result<Span, AskError> {
@@ -102,7 +102,7 @@ impl Log {
         let offset = offset.clamp(state.start, state.end);
         let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).max(4).min(count);
-        if towards == Towards::Newer {
+        if towards == BrowseDirection::Newer {
             return self.first_of(state.log, offset..state.end, count, until).await;
         }
 
@@ -137,7 +137,7 @@ impl Log {
             let from = SeekTo::Offset(span.offsets.end);
             let count = (count - span.records.len()).min((offsets.end - span.offsets.end) as usize);
             let scanned =
-                self.request_scan(Scan { log, from, filter: Filter::default(), count, in_detail: false }).await?;
+                self.request_scan(Scan { log, from, filter: RecordFilter::default(), count, in_detail: false }).await?;
             span.records.extend(scanned.records.into_iter().filter(|record| record.offset < offsets.end));
             span.offsets.end = scanned.next.min(offsets.end);
             yield_now().await;
@@ -148,8 +148,8 @@ impl Log {
 
 /// The `count` records of all spans that are nearest to the place, newest first, and the offsets that they cover in
 /// each span. Timestamps decide only between spans.
-fn merge(mut spans: Vec<Span>, towards: Towards, count: usize) -> (Vec<RecordView>, Vec<Range<i64>>) {
-    if towards == Towards::Newer {
+fn merge(mut spans: Vec<Span>, towards: BrowseDirection, count: usize) -> (Vec<RecordView>, Vec<Range<i64>>) {
+    if towards == BrowseDirection::Newer {
         spans.iter_mut().for_each(|span| span.records.reverse());
     }
 
@@ -157,20 +157,20 @@ fn merge(mut spans: Vec<Span>, towards: Towards, count: usize) -> (Vec<RecordVie
     while records.len() < count {
         let left = spans.iter_mut().filter_map(|span| Some((span.records.last()?.timestamp_ms, span)));
         let nearest = match towards {
-            Towards::Older => left.max_by_key(|(time, _)| *time),
-            Towards::Newer => left.min_by_key(|(time, _)| *time),
+            BrowseDirection::Older => left.max_by_key(|(time, _)| *time),
+            BrowseDirection::Newer => left.min_by_key(|(time, _)| *time),
         };
         let Some((_, span)) = nearest else { break };
         records.extend(span.records.pop());
     }
-    if towards == Towards::Newer {
+    if towards == BrowseDirection::Newer {
         records.reverse();
     }
 
     let covered = |span: Span| match (span.records.last(), towards) {
         (None, _) => span.offsets,
-        (Some(left), Towards::Older) => left.offset + 1..span.offsets.end,
-        (Some(left), Towards::Newer) => span.offsets.start..left.offset,
+        (Some(left), BrowseDirection::Older) => left.offset + 1..span.offsets.end,
+        (Some(left), BrowseDirection::Newer) => span.offsets.start..left.offset,
     };
     (records, spans.into_iter().map(covered).collect())
 }

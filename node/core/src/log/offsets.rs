@@ -11,7 +11,7 @@ use wire::kafka::Batch;
 
 use super::read::bounds;
 use super::types::Step;
-use super::{Log, OffsetAt, Position};
+use super::{Log, OffsetAt, OffsetSpec};
 use crate::access::{Delete, Permit};
 use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
@@ -28,7 +28,7 @@ impl Log {
     pub async fn list_offset(
         &self,
         partition: PartitionRef,
-        position: Position,
+        position: OffsetSpec,
         leader_epoch: Option<i32>,
     ) -> Result<OffsetAt, Error> {
         let local = self.led(partition, leader_epoch)?;
@@ -36,14 +36,14 @@ impl Log {
             return Err(Error::OffsetNotAvailable);
         }
         match position {
-            Position::Earliest | Position::EarliestLocal => Ok(at(&local, bounds(&local)?.log_start)),
-            Position::Latest => {
+            OffsetSpec::Earliest | OffsetSpec::EarliestLocal => Ok(at(&local, bounds(&local)?.log_start)),
+            OffsetSpec::Latest => {
                 self.confirm(partition, &local).await?;
                 Ok(at(&local, bounds(&local)?.high_watermark))
             }
-            Position::LatestTiered => Ok(NOTHING),
-            Position::MaxTimestamp => self.max_timestamp(&local).await,
-            Position::Timestamp(timestamp) => self.first_from(&local, timestamp).await,
+            OffsetSpec::LatestTiered => Ok(NOTHING),
+            OffsetSpec::MaxTimestamp => self.max_timestamp(&local).await,
+            OffsetSpec::Timestamp(timestamp) => self.first_from(&local, timestamp).await,
         }
     }
 

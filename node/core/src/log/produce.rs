@@ -10,7 +10,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 use wire::kafka::partitioner::partition_of_key;
 
-use super::admission::{Admission, InvalidBatch};
+use super::admission::{BatchValidator, InvalidBatch};
 use super::rules::Rules;
 use super::{AppendRequest, Log};
 use crate::access::{Permit, Write};
@@ -68,7 +68,11 @@ pub enum ProduceError {
 impl Log {
     /// The entry for producing: checks the topic, the leadership and the batch. The result goes to [`Log::append`].
     /// `admission` is shared by all batches of the producer's request.
-    pub fn admit(&self, request: ProduceRequest<'_>, admission: &Admission) -> Result<AppendRequest, ProduceError> {
+    pub fn admit(
+        &self,
+        request: ProduceRequest<'_>,
+        admission: &BatchValidator,
+    ) -> Result<AppendRequest, ProduceError> {
         let ProduceRequest { image, topic, records, timeout, .. } = request;
         writable_group(&topic, request.partition)?;
 
@@ -99,7 +103,7 @@ impl Log {
 
         let mut rules = Rules::of(&image, topic, self.leader(group).node);
         rules.bytes_max = rules.bytes_max.min(RECORD_BYTES_MAX);
-        let batch = Admission::new(now_ms, batch.len()).check(batch, rules)?;
+        let batch = BatchValidator::new(now_ms, batch.len()).check(batch, rules)?;
         Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
     }
 
@@ -108,7 +112,7 @@ impl Log {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(group) else { return Ok(batch) };
         let rules = self.0.rules.rules(&image, topic, self.node_id());
-        Admission::new(self.clock.wall_ms(), batch.len()).check(batch, rules)
+        BatchValidator::new(self.clock.wall_ms(), batch.len()).check(batch, rules)
     }
 
     /// Appends the batch that [`AdmittedRecord::send`] sent to this node, and returns its offset.
@@ -116,7 +120,7 @@ impl Log {
         let image = self.image();
         let (topic, index) = image.partition_of_group(group).ok_or(Error::UnknownPartition)?;
         let records = Bytes::from(batch);
-        let admission = Admission::new(self.clock.wall_ms(), records.len());
+        let admission = BatchValidator::new(self.clock.wall_ms(), records.len());
         // The node that the record came through has asked.
         let topic = Permit::node(&**topic);
         let request = ProduceRequest { image: &image, topic, partition: index.0, records, timeout: Append::WITHIN };

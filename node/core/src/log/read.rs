@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::types::Step;
 use super::{Log, ReadRequest, ReadResult};
 use crate::base::Error;
-use crate::base::trace::Operation;
+use crate::base::trace::TracedOperation;
 use crate::router::LocalPartition;
 
 /// A response counts as full when at most 1/`FULL_PART` of it is free; another batch is unlikely to fit.
@@ -47,7 +47,7 @@ impl Log {
             && let Some(traced) = self.traced_batch(*request.partition, Some(&first.bytes))
         {
             let latency_ms = i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
-            traced.log_after(Operation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);
+            traced.log_after(TracedOperation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);
         }
         let leader = self.leader(local.group());
         let Bounds { high_watermark, log_start, .. } = bounds;

@@ -15,9 +15,9 @@ use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::base::message::view;
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
-use crate::peer::tools::{Filter, RecordView, Scan, Scanned};
+use crate::peer::tools::{RecordFilter, RecordView, Scan, Scanned};
 
 /// The records of one response.
 pub(super) const RECORDS_MAX: usize = 50;
@@ -55,7 +55,7 @@ pub struct Search {
     partitions: Range<usize>,
     /// Where the search begins in each partition.
     from: Whence,
-    filter: Filter,
+    filter: RecordFilter,
     /// The partition that is searched next.
     partition: usize,
     /// Where the search goes on in that partition; `None` if it has not begun there.
@@ -70,7 +70,7 @@ impl Search {
         topic: Permit<Read, Arc<Topic>>,
         partition: Option<usize>,
         from: Whence,
-        filter: Filter,
+        filter: RecordFilter,
         token: &str,
     ) -> Result<Self, SearchError> {
         let partitions = chosen_partitions(&topic, partition)?;
@@ -162,7 +162,8 @@ impl Log {
     ) -> Result<RecordView, SearchError> {
         chosen_partitions(topic, Some(partition))?;
         let log = topic.partitions[partition].group;
-        let scan = Scan { log, from: SeekTo::Offset(offset), filter: Filter::default(), count: 1, in_detail: true };
+        let scan =
+            Scan { log, from: SeekTo::Offset(offset), filter: RecordFilter::default(), count: 1, in_detail: true };
         match self.request_scan(scan).await?.records.pop() {
             Some(record) if record.offset == offset => Ok(record),
             _ => Err(SearchError::NoRecord(offset)),
@@ -174,10 +175,10 @@ impl Log {
     }
 
     /// One step of a search, in a log that this node leads.
-    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned, Refusal> {
+    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned, RemoteError> {
         let local = self.current_leader(scan.log)?;
-        let from = self.offset_of(&local, scan.from).await.map_err(Refusal::failed)?;
-        let bounds = bounds(&local).map_err(Refusal::failed)?;
+        let from = self.offset_of(&local, scan.from).await.map_err(RemoteError::failed)?;
+        let bounds = bounds(&local).map_err(RemoteError::failed)?;
         let end = bounds.high_watermark;
 
         // The visitor blocks the replica's applies, so it only collects.
@@ -189,7 +190,7 @@ impl Log {
             if stored < SCAN_BYTES { Step::Next } else { Step::StopAfter }
         };
         if from < end {
-            self.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(Refusal::failed)?;
+            self.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(RemoteError::failed)?;
         }
 
         let image = self.image();
@@ -200,10 +201,10 @@ impl Log {
         let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
         let mut unpacked = 0;
         for batch in batches {
-            let records = view::records(placed(&batch)).map_err(Refusal::failed)?;
+            let records = view::records(placed(&batch)).map_err(RemoteError::failed)?;
             unpacked += records.bytes();
             for record in records {
-                let record = record.map_err(Refusal::failed)?;
+                let record = record.map_err(RemoteError::failed)?;
                 unpacked += size_of::<Record>();
                 if record.offset < from || !matches(&scan.filter, &record) {
                     continue;
@@ -223,7 +224,7 @@ impl Log {
     }
 }
 
-fn matches(filter: &Filter, record: &Record) -> bool {
+fn matches(filter: &RecordFilter, record: &Record) -> bool {
     let contains = |bytes: Option<&[u8]>, text: &str| {
         text.is_empty() || bytes.unwrap_or_default().utf8_chunks().any(|chunk| chunk.valid().contains(text))
     };

@@ -11,7 +11,7 @@ use super::Log;
 use super::read::bounds;
 use crate::base::{AskError, Error};
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::Logs;
 use crate::peer::tools::{LogState, ReplicaState};
 use crate::router::LocalPartition;
@@ -24,7 +24,7 @@ impl Log {
     pub async fn state(&self, log: GroupId, position: Whence) -> Result<LogState, AskError> {
         let leader = self.leader(log).node.ok_or(AskError::NoLeader)?;
         let mut states = self.states_from(leader, vec![log], position).await?;
-        Ok(states.pop().ok_or(Refusal::NotLeader)?)
+        Ok(states.pop().ok_or(RemoteError::NotLeader)?)
     }
 
     /// Like [`Self::state`], for those of `logs` whose leader answers.
@@ -86,8 +86,8 @@ impl Log {
     }
 
     /// The local replica, if it leads and has applied all committed entries.
-    pub(crate) fn current_leader(&self, log: GroupId) -> Result<Arc<LocalPartition>, Refusal> {
-        self.router.local(log).filter(|local| local.raft().knows_end()).ok_or(Refusal::NotLeader)
+    pub(crate) fn current_leader(&self, log: GroupId) -> Result<Arc<LocalPartition>, RemoteError> {
+        self.router.local(log).filter(|local| local.raft().knows_end()).ok_or(RemoteError::NotLeader)
     }
 
     /// The offset of a position in a local log.

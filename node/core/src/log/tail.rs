@@ -15,7 +15,7 @@ use super::Log;
 use super::search::{RECORDS_MAX, SCAN_BYTES, SearchError, chosen_partitions, read_token};
 use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{Filter, LogState, RecordView, Scan};
+use crate::peer::tools::{LogState, RecordFilter, RecordView, Scan};
 
 /// The partitions whose newest records are read together.
 pub const FOLLOWED_MAX: usize = 64;
@@ -80,7 +80,7 @@ impl Log {
                 break;
             }
             let from = SeekTo::Offset(*seen);
-            let scan = Scan { log: state.log, from, filter: Filter::default(), count, in_detail: false };
+            let scan = Scan { log: state.log, from, filter: RecordFilter::default(), count, in_detail: false };
             let Ok(scanned) = self.request_scan(scan).await else { break };
             records.extend(scanned.records);
             *seen = scanned.next;

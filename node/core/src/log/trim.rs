@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::Log;
 use crate::access::Permit;
 use crate::base::PartitionRef;
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 
 /// For compaction's next look: the offset up to which each log could not be trimmed for its unsettled messages.
 pub(super) type Unfinished = Mutex<BTreeMap<GroupId, i64>>;
@@ -16,10 +16,10 @@ pub(super) type Unfinished = Mutex<BTreeMap<GroupId, i64>>;
 impl Log {
     /// Deletes the settled messages below `before` from a log that is led here.
     /// Returns by how many offsets the log start has moved.
-    pub(crate) async fn trim_here(&self, log: GroupId, before: i64) -> Result<u64, Refusal> {
+    pub(crate) async fn trim_here(&self, log: GroupId, before: i64) -> Result<u64, RemoteError> {
         let local = self.current_leader(log)?;
         let known = local.raft().partition(|machine| (machine.log_start(), machine.needed_from()));
-        let Some((start, Some(needed_from))) = known else { return Err(Refusal::NotLeader) };
+        let Some((start, Some(needed_from))) = known else { return Err(RemoteError::NotLeader) };
         if needed_from < before {
             self.0.unfinished_trims.lock().insert(log, before);
         }
@@ -29,7 +29,7 @@ impl Log {
             return Ok(0);
         }
         let partition = PartitionRef { topic: local.placement().id, index: local.placement().index };
-        let moved_to = self.delete_records(Permit::node(partition), wanted).await.map_err(Refusal::failed)?;
+        let moved_to = self.delete_records(Permit::node(partition), wanted).await.map_err(RemoteError::failed)?;
         Ok(moved_to.abs_diff(start))
     }
 }

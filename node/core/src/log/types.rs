@@ -18,7 +18,7 @@ pub struct AppendRequest {
 
 /// A committed append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// Offset of the first record; the original one when the batch was a producer's retry.
     pub base_offset: i64,
     /// The timestamp stamped by this leader (milliseconds), if the topic uses LogAppendTime.
@@ -62,7 +62,7 @@ pub use model::record::LiveBatch as StoredBatch;
 
 /// A position asked for by ListOffsets (KIP-79, KIP-734, KIP-405).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Position {
+pub enum OffsetSpec {
     /// Log start offset.
     Earliest,
     /// High watermark, linearizable.
@@ -77,7 +77,7 @@ pub enum Position {
     LatestTiered,
 }
 
-/// The answer to [`Position`]; offset and timestamp are -1 where nothing matches.
+/// The answer to [`OffsetSpec`]; offset and timestamp are -1 where nothing matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAt {
     pub offset: i64,

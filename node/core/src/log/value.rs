@@ -11,7 +11,7 @@ use super::read::{bounds, placed};
 use super::{Log, SearchError, Step};
 use crate::access::{Permit, Read};
 use crate::base::message::record;
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 
 /// The bytes of one part, at most.
@@ -40,9 +40,9 @@ impl Log {
         offset: i64,
         from: usize,
         count: usize,
-    ) -> Result<Option<Vec<u8>>, Refusal> {
+    ) -> Result<Option<Vec<u8>>, RemoteError> {
         let local = self.current_leader(log)?;
-        let bounds = bounds(&local).map_err(Refusal::failed)?;
+        let bounds = bounds(&local).map_err(RemoteError::failed)?;
         if !(bounds.log_start..bounds.high_watermark).contains(&offset) {
             return Ok(None);
         }
@@ -52,7 +52,7 @@ impl Log {
             first = Some(batch);
             Step::Stop
         };
-        self.scan_kept(&local, offset, bounds.applied, 0, keep).await.map_err(Refusal::failed)?;
+        self.scan_kept(&local, offset, bounds.applied, 0, keep).await.map_err(RemoteError::failed)?;
 
         let Some(found) = first.and_then(|batch| record(&placed(&batch), offset)) else { return Ok(None) };
         let value = found.value.unwrap_or_default();

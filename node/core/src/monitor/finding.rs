@@ -61,14 +61,14 @@ pub enum Finding {
 
 /// What findings of one variant share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kind {
+pub struct FindingKind {
     /// The variant's name in JSON.
     pub name: &'static str,
     pub severity: Severity,
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [Kind; 15] = [
+pub(super) const MEASURED: [FindingKind; 15] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -86,16 +86,16 @@ pub(super) const MEASURED: [Kind; 15] = [
     warning("one_replica"),
 ];
 
-const fn problem(name: &'static str) -> Kind {
-    Kind { name, severity: Severity::Problem }
+const fn problem(name: &'static str) -> FindingKind {
+    FindingKind { name, severity: Severity::Problem }
 }
 
-const fn warning(name: &'static str) -> Kind {
-    Kind { name, severity: Severity::Warning }
+const fn warning(name: &'static str) -> FindingKind {
+    FindingKind { name, severity: Severity::Warning }
 }
 
 impl Finding {
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> FindingKind {
         match self {
             Self::Fork { .. } => problem("fork"),
             Self::ReplicasDiffer { .. } => problem("replicas_differ"),
@@ -112,8 +112,8 @@ impl Finding {
             Self::NodeStalls { .. } => warning("node_stalls"),
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
-            Self::Drained { .. } => Kind { name: "drained", severity: Severity::Note },
-            Self::Leaving { .. } => Kind { name: "leaving", severity: Severity::Note },
+            Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
+            Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
         }
     }
 
@@ -217,13 +217,13 @@ pub enum Backlog {
 
 impl Backlog {
     /// A group or a queue without consumers is only a note: it may be idle by design.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> FindingKind {
         match self {
             Self::DeadLetters { .. } => warning("dead_letters"),
             Self::GroupBehind { slowest: Some(_), .. } => warning("group_behind"),
             Self::Unacknowledged { .. } => warning("unacknowledged"),
-            Self::GroupBehind { slowest: None, .. } => Kind { name: "group_behind", severity: Severity::Note },
-            Self::Unconsumed { .. } => Kind { name: "unconsumed", severity: Severity::Note },
+            Self::GroupBehind { slowest: None, .. } => FindingKind { name: "group_behind", severity: Severity::Note },
+            Self::Unconsumed { .. } => FindingKind { name: "unconsumed", severity: Severity::Note },
         }
     }
 }

@@ -10,7 +10,7 @@ use model::controller::internal::CONSUMER_OFFSETS;
 
 use super::Monitor;
 use crate::peer::requests;
-use crate::peer::tools::{Point, Series, Span, Subject};
+use crate::peer::tools::{ChartTarget, Point, Series, Span};
 
 /// The time between two samples. A slot is a time in these steps since 1970.
 pub const STEP_MS: i64 = 10_000;
@@ -40,7 +40,7 @@ impl Span {
     }
 }
 
-impl Subject {
+impl ChartTarget {
     /// The history of a topic is that of the queue which lives in it, if there is one.
     pub fn of_topic(image: &Image, topic: TopicId) -> Self {
         image.queue_of_topic(topic).map_or(Self::Topic(topic), |queue| Self::Queue(queue.partition_group))
@@ -71,7 +71,7 @@ impl AddAssign for Point {
 pub struct History {
     /// The slots that have been recorded.
     slots: Range<i64>,
-    tracks: BTreeMap<Subject, Track>,
+    tracks: BTreeMap<ChartTarget, Track>,
     /// The last sample had a subject for which there was no room.
     is_full: bool,
 }
@@ -87,7 +87,7 @@ struct Track {
 
 impl History {
     /// Records a sample for all slots since the last one, up to `slot`. Subjects that it lacks are zero.
-    pub fn record(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
+    pub fn record(&mut self, slot: i64, sample: &BTreeMap<ChartTarget, Point>) {
         // The first sample begins the history, and so does the first after the clock has jumped.
         if self.slots.is_empty() || (slot - self.slots.end).abs() > HOUR_SLOTS {
             *self = Self { slots: slot..slot, ..Self::default() };
@@ -105,7 +105,7 @@ impl History {
 
     /// Forgets subjects that have been zero for a day, or for an hour if memory is short, and adds new ones while they
     /// fit.
-    fn admit(&mut self, slot: i64, sample: &BTreeMap<Subject, Point>) {
+    fn admit(&mut self, slot: i64, sample: &BTreeMap<ChartTarget, Point>) {
         let kept = if std::mem::take(&mut self.is_full) { HOUR_SLOTS } else { DAY_SLOTS };
         self.tracks.retain(|_, track| slot - track.active <= kept);
 
@@ -125,19 +125,19 @@ impl History {
     }
 
     /// Notes that the figures of a subject are too low at `slot`. The sample of that slot must have named the subject.
-    pub fn record_gap(&mut self, slot: i64, subject: &Subject) {
+    pub fn record_gap(&mut self, slot: i64, subject: &ChartTarget) {
         if let Some(track) = self.tracks.get_mut(subject) {
             track.gap = Some(slot);
             track.active = slot;
         }
     }
 
-    fn has_gap(&self, subject: &Subject, span: Span) -> bool {
+    fn has_gap(&self, subject: &ChartTarget, span: Span) -> bool {
         let first_slot = self.slots.end - span.points() * span.slots_per_point();
         self.tracks.get(subject).and_then(|track| track.gap).is_some_and(|gap| gap >= first_slot)
     }
 
-    pub fn series(&self, subject: &Subject, span: Span) -> Series {
+    pub fn series(&self, subject: &ChartTarget, span: Span) -> Series {
         let last = (self.slots.end - 1).div_euclid(span.slots_per_point());
         let first = self.slots.start.div_euclid(span.slots_per_point()).max(last + 1 - span.points());
         let ring = self.tracks.get(subject).map(|track| &track.rings[span as usize]);
@@ -160,9 +160,9 @@ impl Track {
     }
 }
 
-fn track_bytes(subject: &Subject) -> usize {
-    let name = if let Subject::Group(name) = subject { name.len() } else { 0 };
-    name + size_of::<(Subject, Track)>() + (Span::Hour.points() + Span::Day.points()) as usize * size_of::<Point>()
+fn track_bytes(subject: &ChartTarget) -> usize {
+    let name = if let ChartTarget::Group(name) = subject { name.len() } else { 0 };
+    name + size_of::<(ChartTarget, Track)>() + (Span::Hour.points() + Span::Day.points()) as usize * size_of::<Point>()
 }
 
 /// The sum of the nodes' shares, up to the last point that all of them have.
@@ -180,7 +180,7 @@ fn merge(mut shares: Vec<Series>, span: Span) -> Series {
 }
 
 impl Monitor {
-    pub async fn history(&self, subject: Subject, span: Span) -> Series {
+    pub async fn history(&self, subject: ChartTarget, span: Span) -> Series {
         let shares = self.ask_all(requests::History { subject, span }).await;
         let lacks_node = shares.len() < self.image().nodes.len();
         let mut series = merge(shares, span);
@@ -188,13 +188,13 @@ impl Monitor {
         series
     }
 
-    pub(crate) fn series_here(&self, subject: &Subject, span: Span) -> Series {
-        let shards = self.image().topic(CONSUMER_OFFSETS).map(|topic| Subject::Topic(topic.id));
+    pub(crate) fn series_here(&self, subject: &ChartTarget, span: Span) -> Series {
+        let shards = self.image().topic(CONSUMER_OFFSETS).map(|topic| ChartTarget::Topic(topic.id));
         let history = self.history.lock();
         let mut series = history.series(subject, span);
 
         // Coordinators sample the lags, and nobody knows which groups a shard without a leader has.
-        if matches!(subject, Subject::Group(_) | Subject::Topic(_)) {
+        if matches!(subject, ChartTarget::Group(_) | ChartTarget::Topic(_)) {
             series.is_partial |= shards.is_some_and(|shards| history.has_gap(&shards, span));
         }
         series
@@ -219,17 +219,17 @@ mod tests {
     fn two_days_leave_the_last_hour_exact_and_the_last_day_as_means() {
         let mut history = History::default();
         for slot in 0..2 * DAY_SLOTS {
-            history.record(slot, &[(Subject::Cluster, all(slot as f32))].into());
+            history.record(slot, &[(ChartTarget::Cluster, all(slot as f32))].into());
         }
-        let hour = history.series(&Subject::Cluster, Span::Hour);
+        let hour = history.series(&ChartTarget::Cluster, Span::Hour);
         assert_eq!((hour.first, hour.points.len(), hour.points[0].written), (16_920, 360, 16_920.0));
-        let day = history.series(&Subject::Cluster, Span::Day);
+        let day = history.series(&ChartTarget::Cluster, Span::Day);
         assert_eq!((day.first, day.points.len(), day.points[0].written), (288, 288, 8_654.5));
     }
 
     #[test]
     fn a_full_history_says_so_and_makes_room_once_subjects_are_quiet() {
-        let queue = |id| Subject::Queue(model::GroupId(id));
+        let queue = |id| ChartTarget::Queue(model::GroupId(id));
         let mut history = History::default();
         history.record(0, &(0..5_000).map(|id| (queue(id), all(1.0))).collect());
         assert!((2_000..2_200).contains(&history.tracks.len()));
@@ -242,11 +242,11 @@ mod tests {
     #[test]
     fn a_span_is_partial_while_it_holds_a_gap() {
         let mut history = History::default();
-        let is_partial = |history: &History| SPANS.map(|span| history.series(&Subject::Cluster, span).is_partial);
-        history.record(0, &[(Subject::Cluster, all(0.0))].into());
+        let is_partial = |history: &History| SPANS.map(|span| history.series(&ChartTarget::Cluster, span).is_partial);
+        history.record(0, &[(ChartTarget::Cluster, all(0.0))].into());
         assert_eq!(is_partial(&history), [false, false]);
 
-        history.record_gap(0, &Subject::Cluster);
+        history.record_gap(0, &ChartTarget::Cluster);
         history.record(HOUR_SLOTS - 1, &BTreeMap::new());
         assert_eq!(is_partial(&history), [true, true]);
         history.record(HOUR_SLOTS, &BTreeMap::new());

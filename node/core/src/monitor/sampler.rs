@@ -14,7 +14,7 @@ use super::history::STEP_MS;
 use super::lag::Lag;
 use crate::base::Membership;
 use crate::groups::PartitionLag;
-use crate::peer::tools::{Point, Subject};
+use crate::peer::tools::{ChartTarget, Point};
 
 /// For every so many counters the sampler rests one step longer, which bounds its share of a core.
 const COUNTERS_PER_STEP: usize = 5_000;
@@ -61,13 +61,13 @@ struct Sample {
     before: Counters,
     now: Counters,
     seconds: f32,
-    points: BTreeMap<Subject, Point>,
+    points: BTreeMap<ChartTarget, Point>,
     /// The subjects with a figure that is unknown.
-    gaps: BTreeSet<Subject>,
+    gaps: BTreeSet<ChartTarget>,
 }
 
 impl Sample {
-    fn add(&mut self, subject: Subject, written: u64, consumed: u64, waiting: u64) {
+    fn add(&mut self, subject: ChartTarget, written: u64, consumed: u64, waiting: u64) {
         if written > 0 || consumed > 0 || waiting > 0 {
             *self.points.entry(subject).or_default() += Point {
                 written: written as f32 / self.seconds,
@@ -78,8 +78,8 @@ impl Sample {
     }
 
     /// A gap of any subject is also one of the cluster.
-    fn add_gap(&mut self, subject: Subject) {
-        for subject in [subject, Subject::Cluster] {
+    fn add_gap(&mut self, subject: ChartTarget) {
+        for subject in [subject, ChartTarget::Cluster] {
             self.points.entry(subject.clone()).or_default();
             self.gaps.insert(subject);
         }
@@ -131,13 +131,13 @@ impl Monitor {
 
         for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
             if is_leaderless(queue.partition_group) {
-                sample.add_gap(Subject::Queue(queue.partition_group));
+                sample.add_gap(ChartTarget::Queue(queue.partition_group));
             }
         }
         if let Some(shards) = image.topic(CONSUMER_OFFSETS)
             && shards.partitions.iter().any(|shard| is_leaderless(shard.group))
         {
-            sample.add_gap(Subject::Topic(shards.id));
+            sample.add_gap(ChartTarget::Topic(shards.id));
         }
     }
 
@@ -156,8 +156,8 @@ impl Monitor {
             sample.now.ends.insert(log, end);
             let written = sample.growth(&sample.before.ends, log, end);
             if written > 0 && local.role().is_leader {
-                sample.add(Subject::of_topic(&image, local.placement().id), written, 0, 0);
-                sample.add(Subject::Cluster, written, 0, 0);
+                sample.add(ChartTarget::of_topic(&image, local.placement().id), written, 0, 0);
+                sample.add(ChartTarget::Cluster, written, 0, 0);
             }
         }
 
@@ -169,8 +169,8 @@ impl Monitor {
             sample.now.delivered.insert(log, stats.traffic.delivered);
             let consumed = sample.growth(&sample.before.delivered, log, stats.traffic.delivered);
             let waiting = stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
-            sample.add(Subject::Queue(log), 0, consumed, waiting);
-            sample.add(Subject::Cluster, 0, consumed, waiting);
+            sample.add(ChartTarget::Queue(log), 0, consumed, waiting);
+            sample.add(ChartTarget::Cluster, 0, consumed, waiting);
         }
     }
 
@@ -186,7 +186,9 @@ impl Monitor {
                 let before = sample.before.lags.get(&key).copied().filter(|before| before.partitions == rows.len());
                 let Some(now) = TopicLag::of(rows) else {
                     // Only the lags that are known count. The rates go on from the last complete sample.
-                    for subject in [Subject::Group(group.group.clone()), Subject::Topic(topic.id), Subject::Cluster] {
+                    for subject in
+                        [ChartTarget::Group(group.group.clone()), ChartTarget::Topic(topic.id), ChartTarget::Cluster]
+                    {
                         sample.add(subject.clone(), 0, 0, Lag::of(rows).records);
                         sample.add_gap(subject);
                     }
@@ -200,9 +202,9 @@ impl Monitor {
                 let consumed = at_least_zero((now.end - before.end) - (now.lag - before.lag));
                 let lag = at_least_zero(now.lag);
 
-                sample.add(Subject::Group(group.group.clone()), written, consumed, lag);
-                sample.add(Subject::Topic(topic.id), 0, consumed, lag);
-                sample.add(Subject::Cluster, 0, consumed, lag);
+                sample.add(ChartTarget::Group(group.group.clone()), written, consumed, lag);
+                sample.add(ChartTarget::Topic(topic.id), 0, consumed, lag);
+                sample.add(ChartTarget::Cluster, 0, consumed, lag);
                 sample.now.lags.insert(key, now);
             }
         }

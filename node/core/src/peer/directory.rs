@@ -21,7 +21,7 @@ use crate::seams::formats::{BASELINE, Formats};
 
 /// Why a node's connection is refused. Operators of both nodes read the text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum PeerRejection {
     /// The node may be accepted later.
     #[error("{0}")]
     Stranger(String),
@@ -391,34 +391,34 @@ impl Directory {
     /// its folder; a node below peer format 17 tells none.
     ///
     /// # Errors
-    /// See [`Refusal`].
-    pub(super) fn admit(&self, hello: &Hello, starts: &[Start]) -> Result<(), Refusal> {
+    /// See [`PeerRejection`].
+    pub(super) fn admit(&self, hello: &Hello, starts: &[Start]) -> Result<(), PeerRejection> {
         let verdict = self.judge(hello, starts);
         match &verdict {
             Ok(()) => self.met(hello, starts),
-            Err(Refusal::OldCopy(reason) | Refusal::Forked(reason)) => self.note_fork(hello, reason),
-            Err(Refusal::Stranger(_)) => {}
+            Err(PeerRejection::OldCopy(reason) | PeerRejection::Forked(reason)) => self.note_fork(hello, reason),
+            Err(PeerRejection::Stranger(_)) => {}
         }
         verdict
     }
 
-    fn judge(&self, hello: &Hello, starts: &[Start]) -> Result<(), Refusal> {
+    fn judge(&self, hello: &Hello, starts: &[Start]) -> Result<(), PeerRejection> {
         let known = self.known.read();
         if known.retired.has(hello.node, hello.store) {
-            return Err(Refusal::OldCopy(format!(
+            return Err(PeerRejection::OldCopy(format!(
                 "node {} was removed from the cluster; set its data folder aside, and it may join anew with an empty one",
                 hello.node
             )));
         }
         let entry = known.members.get(&hello.node).filter(|entry| entry.member.store == hello.store);
         if let Some(reason) = entry.and_then(|entry| went_back(entry, hello)) {
-            return Err(Refusal::OldCopy(reason));
+            return Err(PeerRejection::OldCopy(reason));
         }
         let run = known.runs.get(&hello.node).filter(|run| run.store == hello.store);
         if run.is_some_and(|run| run.is_lost_in(starts)) && !planted::is(Bug::ForkUnnoticed) {
-            return Err(Refusal::Forked(forked(hello.node, self.me.0)));
+            return Err(PeerRejection::Forked(forked(hello.node, self.me.0)));
         }
-        self.belongs(&known, hello).map_err(Refusal::Stranger)
+        self.belongs(&known, hello).map_err(PeerRejection::Stranger)
     }
 
     fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), String> {

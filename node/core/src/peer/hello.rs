@@ -14,7 +14,7 @@ use storage::runs::Start;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::directory::{Directory, Refusal};
+use super::directory::{Directory, PeerRejection};
 use super::messages::format14::Opening14;
 use super::opening::Opening;
 use super::proof::{Proof, transcript};
@@ -53,7 +53,7 @@ impl OpeningFormat for Opening14 {
 type Answer<O> = Result<(O, Proof), String>;
 
 /// Whether the caller may go on.
-type Verdict = Result<(), Refusal>;
+type Verdict = Result<(), PeerRejection>;
 
 /// What both sides say when a proof is wrong.
 const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret must be the same on all nodes";
@@ -125,9 +125,9 @@ async fn introduce<O: OpeningFormat>(
 
     if let Err(refusal) = read::<Verdict>(io, O::FORMAT).await? {
         match &refusal {
-            Refusal::OldCopy(reason) => directory.condemn(reason.clone()),
-            Refusal::Forked(reason) => directory.note_fork(&hello, reason),
-            Refusal::Stranger(_) => {}
+            PeerRejection::OldCopy(reason) => directory.condemn(reason.clone()),
+            PeerRejection::Forked(reason) => directory.note_fork(&hello, reason),
+            PeerRejection::Stranger(_) => {}
         }
         return Err(refused(&refusal.to_string()));
     }
@@ -207,7 +207,7 @@ async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, openi
     let proof = read::<Proof>(io, O::FORMAT).await.map_err(hung_up)?;
     let verdict = match proven(directory, &proof, Side::Caller, &covered) {
         Ok(_) => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
-        Err(reason) => Err(Refusal::Stranger(reason.to_owned())),
+        Err(reason) => Err(PeerRejection::Stranger(reason.to_owned())),
     };
     write::<Verdict>(io, O::FORMAT, &verdict).await?;
     verdict.map_err(|refusal| refused(&refusal.to_string()))?;

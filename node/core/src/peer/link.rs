@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::connector::Connector;
 use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest};
 use super::hello::{Hello, Lane};
-use super::refusal::Refusal;
+use super::refusal::RemoteError;
 use crate::seams::formats::BASELINE;
 use crate::seams::{Stop, Stream};
 use crate::tasks::Tasks;
@@ -33,7 +33,7 @@ const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
 /// Queued frames share one write until they reach this size.
 const WRITE_BYTES: usize = 1 << 20;
 /// The pauses between attempts to connect. Jitter shortens each pause by up to half.
-const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
+const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
 /// A connection with pending requests is dropped if the other node neither answers nor reads for this long.
@@ -47,7 +47,7 @@ pub enum Failure {
     /// The request may have arrived.
     Broken(String),
     /// The other node answered with this error.
-    Refused(Refusal),
+    Refused(RemoteError),
 }
 
 /// The handle of one connection; the task behind it ends with the last handle or the stop signal.
@@ -232,7 +232,7 @@ struct Dialler {
 
 impl Dialler {
     async fn run(mut self) {
-        let mut pauses = PAUSES;
+        let mut pauses = BACKOFF;
         loop {
             let connected = self.connect().await;
             if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
@@ -331,7 +331,7 @@ async fn read_answers(state: &State, reader: impl AsyncRead + Unpin, alive: &Ali
         alive.seen();
         let Some(sender) = state.waiting.lock().remove(&frame.id) else { continue };
         let answer = match frame.kind {
-            Kind::Failure => Err(Failure::Refused(Refusal::decode(&frame.head))),
+            Kind::Failure => Err(Failure::Refused(RemoteError::decode(&frame.head))),
             _ => Ok(frame),
         };
         let _gone = sender.send(answer);

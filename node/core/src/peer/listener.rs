@@ -22,7 +22,7 @@ use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Serv
 use super::hello::{self, Hello, Lane};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::questions::{Answered, Question};
-use super::refusal::Refusal;
+use super::refusal::RemoteError;
 use super::subjects;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
@@ -44,11 +44,11 @@ pub trait Services: Send + Sync + 'static {
         from: NodeId,
         group: GroupId,
         request: raft::Frame,
-    ) -> BoxFuture<'static, Result<raft::Frame, Refusal>>;
+    ) -> BoxFuture<'static, Result<raft::Frame, RemoteError>>;
     /// An encoded controller command for the leader, and its encoded outcome.
-    fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
+    fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>>;
     /// A question of a member, and its answer.
-    fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, Refusal>>;
+    fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>>;
     /// A request about the queue in `group`. Requests are carried out in the order of the calls.
     fn queue(
         &self,
@@ -56,7 +56,7 @@ pub trait Services: Send + Sync + 'static {
         group: GroupId,
         head: Bytes,
         body: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>>;
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>>;
     /// Takes the interests and delivers the messages of a batch, whose bytes are in `part`.
     fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
@@ -65,7 +65,7 @@ pub trait Services: Send + Sync + 'static {
         &self,
         from: Hello,
         request: BootstrapRequest,
-    ) -> BoxFuture<'static, Result<BootstrapResponse, Refusal>>;
+    ) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>>;
 }
 
 /// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that lost
@@ -239,7 +239,7 @@ impl Server {
         let id = frame.id;
         let from = hello.node;
         let services = &self.services;
-        let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> = match (frame.service, frame.kind) {
+        let job: BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> = match (frame.service, frame.kind) {
             (Service::Raft, Kind::Request) if member => {
                 let request = raft::Frame { head: frame.head, body: frame.body };
                 let done = services.raft(from, GroupId(frame.group), request);

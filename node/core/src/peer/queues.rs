@@ -7,7 +7,7 @@ use model::cursor::ackset::{CursorId, Verdict};
 use model::stream::{IdRefusal, Position, WantedId};
 use serde::{Deserialize, Serialize};
 
-use super::streams::{Call, Outcome, Unserved};
+use super::streams::{Call, CallError, Outcome};
 pub use crate::config::units::SeekTo;
 
 /// A head must have room for all settlements and holds of one gateway.
@@ -292,7 +292,7 @@ pub enum Response {
     Full,
     /// To Append.
     Appended(Vec<Appended>),
-    Stream(Result<Outcome, Unserved>),
+    Stream(Result<Outcome, CallError>),
 }
 
 /// The outcome of one message, with its position if its writer has asked for an id.

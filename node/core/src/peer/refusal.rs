@@ -5,7 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RemoteError {
     /// Nothing was done, so the command may be sent again.
     #[error("this node does not lead the controller")]
     NotController,
@@ -22,7 +22,7 @@ pub enum Refusal {
     Failed(String),
 }
 
-impl Refusal {
+impl RemoteError {
     pub fn failed(error: impl Display) -> Self {
         Self::Failed(error.to_string())
     }
@@ -45,14 +45,14 @@ mod tests {
     #[test]
     fn refusals_travel_as_the_texts_of_released_builds() {
         for (refusal, text) in [
-            (Refusal::NotController, "this node does not lead the controller"),
-            (Refusal::NotLeader, "the partition's leader is changing; try again"),
-            (Refusal::GroupHasMembers, "the group has members; stop its consumers first"),
-            (Refusal::NoSuchGroup, "there is no such group"),
-            (Refusal::failed("the disk is full"), "the disk is full"),
+            (RemoteError::NotController, "this node does not lead the controller"),
+            (RemoteError::NotLeader, "the partition's leader is changing; try again"),
+            (RemoteError::GroupHasMembers, "the group has members; stop its consumers first"),
+            (RemoteError::NoSuchGroup, "there is no such group"),
+            (RemoteError::failed("the disk is full"), "the disk is full"),
         ] {
             assert_eq!(refusal.encode(), text);
-            assert_eq!(Refusal::decode(text.as_bytes()), refusal);
+            assert_eq!(RemoteError::decode(text.as_bytes()), refusal);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
-use super::tools::{self, CursorView, DeadLetterRoute, LogState, Response, Scanned, Series, Span, Subject};
+use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Response, Scanned, Series, Span};
 
 pub trait Request: Debug + Send {
     type Response: Send;
@@ -111,7 +111,7 @@ requests! {
         Question::CloseConnection { name, why };
         Answered::Closed(existed) => existed
     }
-    History { subject: Subject, span: Span } -> Series, Reads within 3_000 ms {
+    History { subject: ChartTarget, span: Span } -> Series, Reads within 3_000 ms {
         Question::Tools(tools::Request::History(subject, span));
         Answered::Tools(Response::History(series)) => series
     }
@@ -179,7 +179,7 @@ requests! {
         Question::Channels(queue);
         Answered::Channels(channels) => channels
     }
-    Cursor { queue: GroupId, from: i64, count: usize } -> CursorView, Reads within 3_000 ms {
+    Cursor { queue: GroupId, from: i64, count: usize } -> QueueCursorView, Reads within 3_000 ms {
         Question::Tools(tools::Request::Cursor { queue, from, count });
         Answered::Tools(Response::Cursor(view)) => view
     }

@@ -5,7 +5,8 @@ use std::ops::Range;
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerView, CursorView, Id, Pending, Position, Receipt, Refusal, Rules, StreamView, Terms, Usage,
+    Claimed, ConsumerView, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView, Terms,
+    Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,34 +14,34 @@ use serde::{Deserialize, Serialize};
 pub enum Call {
     Describe,
     /// Answered by a page, whose batches are the parts of the response.
-    Read(Span),
+    Read(ReadRange),
     /// The records at these ascending offsets, as a page.
     Fetch(Vec<i64>),
     /// Answered within a short time, with whether a read or a take of this cursor may find more than it has seen.
     Wait {
         cursor: Option<String>,
-        seen: Seen,
+        seen: ReadWatermark,
     },
-    Trim(Trim),
+    Trim(TrimRequest),
     Remove(Vec<Id>),
-    SetLast(Last),
+    SetLast(StreamCounters),
     Cursors,
     Open {
         name: String,
         token: u64,
-        from: Start,
+        from: CursorStart,
     },
     Cursor(String, CursorCall),
     Usage,
     /// A page of those records of the span whose subject matches this pattern. It may be empty, though more are left.
-    Search(Span, String),
+    Search(ReadRange, String),
     /// As `Remove`, for records that the gateway has read.
     Erase(Vec<Position>),
     /// As `Open`.
     OpenWith {
         name: String,
         token: u64,
-        from: Start,
+        from: CursorStart,
         rules: Named<Rules>,
     },
 }
@@ -54,15 +55,15 @@ pub enum CursorCall {
     },
     Pending(PendingQuery),
     Take {
-        take: Take,
+        take: TakeRequest,
         token: u64,
     },
     Claim {
-        claim: Claim,
+        claim: ClaimRequest,
         token: u64,
     },
     Accept(Vec<Id>),
-    Seek(Start),
+    Seek(CursorStart),
     /// Rules by name and value.
     Configure(Vec<(String, String)>),
     AddConsumer(String),
@@ -70,7 +71,8 @@ pub enum CursorCall {
     Revive(u64),
     /// Closes the cursor, but no successor of its name.
     Close {
-        born: u64,
+        #[serde(rename = "born")]
+        generation: u64,
     },
     /// A take from a cursor with leases.
     Pull {
@@ -82,14 +84,15 @@ pub enum CursorCall {
     Skip(Ranges),
     /// Replaces all rules of the cursor, but not those of a successor.
     SetRules {
-        born: u64,
+        #[serde(rename = "born")]
+        generation: u64,
         rules: Named<Rules>,
     },
 }
 
 /// A place between two records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mark {
+pub enum RangeBound {
     /// Before this offset, or at the nearer end of the log.
     Offset(i64),
     /// Before the first record whose id is this one or greater.
@@ -100,9 +103,9 @@ pub enum Mark {
 
 /// The records between two marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
-    pub from: Mark,
-    pub to: Mark,
+pub struct ReadRange {
+    pub from: RangeBound,
+    pub to: RangeBound,
     /// The most records of the page. It may have fewer, though more are left.
     pub count: usize,
     /// The page begins with the last record.
@@ -113,7 +116,7 @@ pub struct Span {
 
 /// How far a log was when a read or a take looked at it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct ReadWatermark {
     /// The offset of the next record.
     pub next: i64,
     /// The Raft index.
@@ -121,8 +124,8 @@ pub struct Seen {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trim {
-    pub keep: Keep,
+pub struct TrimRequest {
+    pub keep: TrimStrategy,
     /// The trim acts on the log as it was when it ended before this offset.
     pub as_of: Option<i64>,
     /// The log start moves to a multiple of this, unless every record goes.
@@ -132,14 +135,14 @@ pub struct Trim {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Keep {
+pub enum TrimStrategy {
     Newest(u64),
     From(Id),
 }
 
 /// New counters for a stream; see `StreamView`. `id` must not be below the id of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Last {
+pub struct StreamCounters {
     pub id: Id,
     pub added: Option<u64>,
     pub removed: Option<Id>,
@@ -147,7 +150,7 @@ pub struct Last {
 
 /// Where a cursor begins or goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Start {
+pub enum CursorStart {
     /// Behind this id, which may lie beyond the log's end. `read` is `Progress::read`.
     After {
         id: Id,
@@ -167,7 +170,7 @@ pub struct PendingQuery {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Take {
+pub struct TakeRequest {
     pub consumer: String,
     /// The most messages. The take may give fewer, though more are unread.
     pub count: usize,
@@ -175,15 +178,15 @@ pub struct Take {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pull {
-    pub take: Take,
-    pub fit: Fit,
+    pub take: TakeRequest,
+    pub fit: ByteLimit,
     /// A digest of the cursor's note, as the gateway knows it.
     pub note: u128,
 }
 
 /// How many bytes a take may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fit {
+pub struct ByteLimit {
     pub bytes: usize,
     /// What a message counts besides its record.
     pub overhead: usize,
@@ -211,7 +214,7 @@ pub struct Delivery {
 
 /// Why a pull gets nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum NotPulled {
+pub enum PullError {
     #[error("the cursor was configured anew")]
     Reconfigured,
     #[error("the next message has more bytes than were asked for")]
@@ -219,14 +222,14 @@ pub enum NotPulled {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct ClaimRequest {
     pub consumer: String,
-    pub of: Claimable,
+    pub of: ClaimTarget,
     pub terms: Terms,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Claimable {
+pub enum ClaimTarget {
     Ids(Vec<Id>),
     /// Up to `count` messages from the id `from` on, among the next `looks` pending ones.
     Scan {
@@ -244,7 +247,7 @@ pub enum Outcome {
     Woken(bool),
     Changed(u64),
     /// To Cursors, and with one element to a cursor's Describe.
-    Cursors(Report<Vec<CursorView>>),
+    Cursors(Report<Vec<NamedCursorView>>),
     Consumers(Vec<ConsumerView>),
     Pending(Vec<Pending>),
     /// With the id at which a scan goes on.
@@ -262,20 +265,21 @@ pub struct Packed {
     pub rest: Range<i64>,
     /// The most records among them.
     pub left: u64,
-    pub seen: Seen,
+    pub seen: ReadWatermark,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Unserved {
+pub enum CallError {
     /// Nothing was done, or the outcome is unknown: ask again.
     #[error("the log's leader is changing")]
-    Again,
+    #[serde(rename = "Again")]
+    Retry,
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] StreamRefusal),
     #[error("the log's leader has {0} cursors already: remove one, or raise limits.cursors_max")]
     CursorsMax(usize),
     #[error(transparent)]
-    NotPulled(#[from] NotPulled),
+    NotPulled(#[from] PullError),
 }
 
 impl Call {
@@ -304,25 +308,25 @@ impl CursorCall {
     }
 }
 
-impl Mark {
-    pub const START: Mark = Mark::Offset(0);
-    pub const END: Mark = Mark::Offset(i64::MAX);
+impl RangeBound {
+    pub const START: RangeBound = RangeBound::Offset(0);
+    pub const END: RangeBound = RangeBound::Offset(i64::MAX);
 
     /// Behind the record with this id.
-    pub fn after(id: Id) -> Mark {
-        id.next().map_or(Mark::END, Mark::Id)
+    pub fn after(id: Id) -> RangeBound {
+        id.next().map_or(RangeBound::END, RangeBound::Id)
     }
 }
 
-impl Span {
+impl ReadRange {
     /// Up to `count` records from a mark on, for a reader that waits if there are none.
-    pub fn tail(from: Mark, count: usize) -> Span {
-        Span { from, to: Mark::END, count, backwards: false, confirmed: false }
+    pub fn tail(from: RangeBound, count: usize) -> ReadRange {
+        ReadRange { from, to: RangeBound::END, count, backwards: false, confirmed: false }
     }
 
     /// The same span for the next page, given the `rest` of the last.
     #[must_use]
-    pub fn within(self, rest: &Range<i64>) -> Span {
-        Span { from: Mark::Offset(rest.start), to: Mark::Offset(rest.end), confirmed: false, ..self }
+    pub fn within(self, rest: &Range<i64>) -> ReadRange {
+        ReadRange { from: RangeBound::Offset(rest.start), to: RangeBound::Offset(rest.end), confirmed: false, ..self }
     }
 }

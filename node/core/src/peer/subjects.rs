@@ -22,16 +22,17 @@ pub enum Role {
     /// One member of this group gets the message.
     Member(String),
     /// Has messages for the subject's subscribers to take.
-    Source(Source),
+    Source(PushConsumer),
 }
 
 /// A named cursor that pushes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Source {
+pub struct PushConsumer {
     pub stream: String,
     pub cursor: String,
     /// Tells the cursor from an earlier one of its name.
-    pub born: u64,
+    #[serde(rename = "born")]
+    pub generation: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

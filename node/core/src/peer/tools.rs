@@ -29,7 +29,7 @@ pub enum Request {
     ResetGroup(String, Vec<(Spot, Offset)>),
     DeleteGroup(String),
     /// The receiver's share of a history.
-    History(Subject, Span),
+    History(ChartTarget, Span),
     /// Up to `count` bytes of a record's value, from byte `from` on. Peer format 17.
     Value {
         log: GroupId,
@@ -45,7 +45,7 @@ pub enum Response {
     Scanned(Scanned),
     /// The offset of the appended record.
     Appended(i64),
-    Cursor(CursorView),
+    Cursor(QueueCursorView),
     DeadLetterRoutes(Vec<DeadLetterRoute>),
     Done,
     History(Series),
@@ -86,7 +86,7 @@ pub struct ReplicaState {
 pub struct Scan {
     pub log: GroupId,
     pub from: SeekTo,
-    pub filter: Filter,
+    pub filter: RecordFilter,
     /// The most records to return. A single record is shown in detail if `in_detail` is set.
     pub count: usize,
     pub in_detail: bool,
@@ -94,7 +94,7 @@ pub struct Scan {
 
 /// Texts that a record must contain. An empty text matches every record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Filter {
+pub struct RecordFilter {
     pub key: String,
     /// A header's name, or `name=text`.
     pub header: String,
@@ -154,7 +154,7 @@ pub struct LastDeath {
 
 /// A queue's cursor, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CursorView {
+pub struct QueueCursorView {
     /// The first offset in the log.
     pub start: i64,
     /// The unsettled part of the log and a little before it, in stretches of equal length.
@@ -216,7 +216,7 @@ pub struct DeadLetterRoute {
 
 /// What a history is about. When memory is short, earlier variants get it first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Subject {
+pub enum ChartTarget {
     Cluster,
     Group(String),
     Queue(GroupId),

@@ -13,7 +13,7 @@ use crate::access::Permit;
 use crate::base::message::{Content, Death, key_text};
 use crate::cursors::Topology;
 use crate::peer::queues::Request;
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 
 impl Topology for Queues {
     fn arguments(&self, queue: &Queue) -> Arguments {
@@ -66,13 +66,13 @@ impl Queues {
         group: GroupId,
         head: Bytes,
         parts: Vec<Bytes>,
-    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), Refusal>> {
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
         let response = match Request::decode(&head) {
             Ok(Request::Reply(secret)) => {
                 Box::pin(ready((self.0.replies.put(secret, parts.into_iter().next()), Vec::new())))
             }
             Ok(request) => self.cursors().serve_request(from, group, request, parts),
-            Err(error) => return Box::pin(ready(Err(Refusal::failed(error)))),
+            Err(error) => return Box::pin(ready(Err(RemoteError::failed(error)))),
         };
         Box::pin(async move {
             let (response, parts) = response.await;

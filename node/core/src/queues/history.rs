@@ -20,8 +20,8 @@ use utoipa::ToSchema;
 use super::Queues;
 use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
-use crate::cursors::{Stream, StreamError};
-use crate::peer::refusal::Refusal;
+use crate::cursors::{StreamError, StreamHandle};
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
 use crate::throttle::Throttle;
 
@@ -65,7 +65,7 @@ impl Queues {
         self.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
-    pub(crate) fn history_bytes_here(&self, queue: GroupId) -> Result<u64, Refusal> {
+    pub(crate) fn history_bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
         Ok(self.0.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 
@@ -92,7 +92,7 @@ impl Queues {
             if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
                 return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
             }
-            match self.cursors().cursors_of(&Permit::node(Stream::of_queue(Arc::clone(queue)))).await {
+            match self.cursors().cursors_of(&Permit::node(StreamHandle::of_queue(Arc::clone(queue)))).await {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
                 Ok(_) | Err(StreamError::Level(_)) => {}
                 Err(_) => return Err(NotTrimmed::GroupsUnknown),

@@ -16,7 +16,7 @@ use crate::access::{Permit, Read};
 use crate::base::message::fields::properties_view;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
-use crate::cursors::{Entry, Mark, Span};
+use crate::cursors::{RangeBound, ReadRange, StreamEntry};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
 
 /// A message in a queue.
@@ -84,8 +84,8 @@ impl Queues {
         count: usize,
     ) -> Result<(Vec<Peeked>, Vec<Bytes>), ConsumeError> {
         if queue.is_stream() {
-            let page = self.cursors().look(queue, Span::tail(Mark::Offset(from), count)).await?;
-            let ready = |(part, Entry { position, batch, .. })| {
+            let page = self.cursors().look(queue, ReadRange::tail(RangeBound::Offset(from), count)).await?;
+            let ready = |(part, StreamEntry { position, batch, .. })| {
                 let offset = position.offset;
                 (
                     Peeked { offset, state: PeekState::Ready, failures: 0, not_before: None, expires_at: None, part },

@@ -16,11 +16,11 @@ use wire::kafka::batch::BatchError;
 
 use super::Queues;
 use super::headers::MessageHeaders;
-use super::replies::{Address, PSEUDO_QUEUE};
+use super::replies::{PSEUDO_QUEUE, ReplyAddress};
 use crate::access::{Caller, Forbidden, Principal, Write};
 use crate::base::message::{Content, keys_in};
 
-pub use routing::{NotConfirmed, Published, Routing};
+pub use routing::{NotConfirmed, PublishOutcome, Routing};
 
 /// The longest body, as RabbitMQ has it by default.
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -37,7 +37,7 @@ pub struct PublishRequest {
     pub body: Bytes,
     pub body_bytes: u64,
     /// The mailbox in which the publisher takes direct replies, if it has one.
-    pub mailbox: Option<Address>,
+    pub mailbox: Option<ReplyAddress>,
     /// See [`super::Message::unconfirmed`].
     pub unconfirmed: bool,
 }
@@ -51,13 +51,13 @@ impl PublishRequest {
         routing_key: &str,
         properties: &Properties,
         body: Bytes,
-    ) -> Result<Self, Unpublishable> {
-        let no_exchange = |_| Unpublishable::NoExchange(exchange.to_owned(), vhost.to_owned());
+    ) -> Result<Self, InvalidMessage> {
+        let no_exchange = |_| InvalidMessage::NoExchange(exchange.to_owned(), vhost.to_owned());
         Ok(Self {
             vhost: vhost.into(),
             caller: Arc::new(caller.clone()),
             exchange: ShortStr::new(exchange.to_owned()).map_err(no_exchange)?,
-            routing_key: ShortStr::new(routing_key.to_owned()).map_err(|_| Unpublishable::RoutingKey)?,
+            routing_key: ShortStr::new(routing_key.to_owned()).map_err(|_| InvalidMessage::RoutingKey)?,
             properties: properties.to_raw(),
             body_bytes: body.len() as u64,
             body,
@@ -69,7 +69,7 @@ impl PublishRequest {
 
 /// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ refuses too, the text is RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unpublishable {
+pub enum InvalidMessage {
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
     #[error("message size {0} is larger than configured max size {BODY_BYTES_MAX}")]
@@ -98,7 +98,7 @@ pub enum Unpublishable {
     Batch(#[from] BatchError),
 }
 
-impl Unpublishable {
+impl InvalidMessage {
     /// The code with which RabbitMQ refuses such a message, over AMQP and in its management API.
     pub fn reply_code(&self) -> ReplyCode {
         match self {
@@ -134,10 +134,10 @@ pub struct Publication {
 impl Queues {
     /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
     /// room in the queue and on the disks, when it appends.
-    pub fn admit(&self, request: PublishRequest) -> Result<Publication, Unpublishable> {
+    pub fn admit(&self, request: PublishRequest) -> Result<Publication, InvalidMessage> {
         let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, .. } = request;
         if request.body_bytes > BODY_BYTES_MAX {
-            return Err(Unpublishable::TooLarge(request.body_bytes));
+            return Err(InvalidMessage::TooLarge(request.body_bytes));
         }
         self.check_exchange(&caller, &vhost, &exchange.to_string_lossy())?;
 
@@ -161,22 +161,22 @@ impl Queues {
         Ok(Publication { queues: self.clone(), caller, vhost, content, keys, headers, ttl_ms, unconfirmed })
     }
 
-    fn check_exchange(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), Unpublishable> {
+    fn check_exchange(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), InvalidMessage> {
         self.access().authorize(caller, Write, Resource::exchange(vhost, name))?;
         if name.is_empty() {
             return Ok(());
         }
         match self.exchange(vhost, name) {
-            None => Err(Unpublishable::NoExchange(name.to_owned(), vhost.to_owned())),
+            None => Err(InvalidMessage::NoExchange(name.to_owned(), vhost.to_owned())),
             Some(exchange) if exchange.spec.internal => {
-                Err(Unpublishable::InternalExchange(name.to_owned(), vhost.to_owned()))
+                Err(InvalidMessage::InternalExchange(name.to_owned(), vhost.to_owned()))
             }
             Some(_) => Ok(()),
         }
     }
 
     /// As in RabbitMQ, a user with the tag `impersonator` may claim any name.
-    fn check_user(&self, properties: &Properties, caller: &Caller) -> Result<(), Unpublishable> {
+    fn check_user(&self, properties: &Properties, caller: &Caller) -> Result<(), InvalidMessage> {
         let Some(claimed) = &properties.user_id else { return Ok(()) };
         let user = match &caller.principal {
             Principal::User { name, .. } | Principal::Configured(name) => Some(name),
@@ -186,7 +186,7 @@ impl Queues {
         if user.is_some_and(|user| **claimed == *user.as_bytes()) || is_impersonator() {
             return Ok(());
         }
-        Err(Unpublishable::UserId { claimed: claimed.to_string_lossy().into_owned(), user: user.cloned() })
+        Err(InvalidMessage::UserId { claimed: claimed.to_string_lossy().into_owned(), user: user.cloned() })
     }
 }
 
@@ -208,29 +208,29 @@ impl Publication {
 }
 
 /// Replaces the pseudo-queue in `reply_to` with the address of the publisher's mailbox. Returns whether it did.
-fn address_reply(properties: &mut Properties, mailbox: Option<Address>) -> Result<bool, Unpublishable> {
+fn address_reply(properties: &mut Properties, mailbox: Option<ReplyAddress>) -> Result<bool, InvalidMessage> {
     if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
         return Ok(false);
     }
-    properties.reply_to = Some(mailbox.ok_or(Unpublishable::NoMailbox)?.routing_key());
+    properties.reply_to = Some(mailbox.ok_or(InvalidMessage::NoMailbox)?.routing_key());
     Ok(true)
 }
 
 /// Milliseconds in decimal digits.
-fn expiration(text: &ShortStr) -> Result<i64, Unpublishable> {
+fn expiration(text: &ShortStr) -> Result<i64, InvalidMessage> {
     let number = text.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     let ms = number.and_then(|text| text.parse().ok()).filter(|ms| *ms <= QUEUE_MS_MAX);
-    ms.ok_or_else(|| Unpublishable::Expiration(text.to_string_lossy().into_owned()))
+    ms.ok_or_else(|| InvalidMessage::Expiration(text.to_string_lossy().into_owned()))
 }
 
 /// The headers CC and BCC are lists of routing keys.
-fn check_copies(properties: &Properties) -> Result<(), Unpublishable> {
+fn check_copies(properties: &Properties) -> Result<(), InvalidMessage> {
     let Some(headers) = &properties.headers else { return Ok(()) };
     let is_wrong = |name: &&str| headers.get(name).is_some_and(|value| !matches!(value, Value::Array(_)));
     ["CC", "BCC"]
         .into_iter()
         .find(is_wrong)
-        .map_or(Ok(()), |name| Err(Unpublishable::Header { name, expected: "an array of routing keys" }))
+        .map_or(Ok(()), |name| Err(InvalidMessage::Header { name, expected: "an array of routing keys" }))
 }
 
 /// Removes the header BCC, which no receiver may see. Returns whether it was present.
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(read("60000"), Ok(60_000));
         assert_eq!(read("315360000000"), Ok(QUEUE_MS_MAX));
         for bad in ["", "-1", "+1", "1.5", "soon", "99999999999999999999", "315360000001"] {
-            assert_eq!(read(bad), Err(Unpublishable::Expiration(bad.to_owned())));
+            assert_eq!(read(bad), Err(InvalidMessage::Expiration(bad.to_owned())));
         }
     }
 
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(with(&Value::Array(wire::amqp::Array::new(&[]).expect("empty"))), Ok(()));
         assert_eq!(
             with(&Value::text("key")),
-            Err(Unpublishable::Header { name: "CC", expected: "an array of routing keys" })
+            Err(InvalidMessage::Header { name: "CC", expected: "an array of routing keys" })
         );
         assert_eq!(check_copies(&Properties::default()), Ok(()));
     }

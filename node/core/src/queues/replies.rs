@@ -22,7 +22,7 @@ use crate::peer::queues::{Request, Response};
 
 /// What a requester consumes from and names in `reply_to`.
 pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
-/// What the routing key of a reply begins with; an [`Address`] follows.
+/// What the routing key of a reply begins with; an [`ReplyAddress`] follows.
 pub const ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Replies that wait in one mailbox.
@@ -36,12 +36,12 @@ const AGAIN: Duration = Duration::from_millis(20);
 
 /// Where replies go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
+pub struct ReplyAddress {
     node: NodeId,
     secret: u128,
 }
 
-impl Address {
+impl ReplyAddress {
     /// The routing key with which the default exchange reaches this address.
     pub(super) fn routing_key(self) -> ShortStr {
         ShortStr::shortened(&format!("{ADDRESS_PREFIX}{self}"))
@@ -52,13 +52,13 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ReplyAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:032x}", self.node, self.secret)
     }
 }
 
-impl FromStr for Address {
+impl FromStr for ReplyAddress {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -71,7 +71,7 @@ impl FromStr for Address {
 
 /// What became of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replied {
+pub enum ReplyOutcome {
     /// The reply is in its mailbox.
     Taken,
     /// The mailbox is full, because the requester reads too slowly.
@@ -118,7 +118,7 @@ impl Replies {
 /// A mailbox, until it is dropped.
 pub struct Mailbox {
     queues: Queues,
-    pub address: Address,
+    pub address: ReplyAddress,
     pub inbox: mpsc::UnboundedReceiver<Reply>,
 }
 
@@ -128,7 +128,7 @@ impl Drop for Mailbox {
     }
 }
 
-impl Replied {
+impl ReplyOutcome {
     fn of(response: &Response) -> Self {
         match response {
             Response::Done => Self::Taken,
@@ -142,7 +142,7 @@ impl Queues {
     /// Opens a mailbox on this node.
     pub fn open_mailbox(&self) -> Mailbox {
         let (replies, inbox) = mpsc::unbounded_channel();
-        let address = Address { node: self.node_id(), secret: rand::random() };
+        let address = ReplyAddress { node: self.node_id(), secret: rand::random() };
         let room = Arc::new(Semaphore::new(MAILBOX_BYTES_MAX));
         self.0.replies.slots().insert(address.secret, Slot { replies, room });
         Mailbox { queues: self.clone(), address, inbox }
@@ -150,12 +150,12 @@ impl Queues {
 
     /// Sends a reply; without a batch it only checks that the mailbox exists. Replies keep the order of the calls,
     /// except while the connection to the other node is being made.
-    pub fn reply(&self, to: Address, batch: Option<Bytes>) -> BoxFuture<'static, Replied> {
+    pub fn reply(&self, to: ReplyAddress, batch: Option<Bytes>) -> BoxFuture<'static, ReplyOutcome> {
         if !self.is_alive(to.node) {
-            return ready(Replied::Gone).boxed();
+            return ready(ReplyOutcome::Gone).boxed();
         }
         if to.node == self.node_id() {
-            return ready(Replied::of(&self.0.replies.put(to.secret, batch))).boxed();
+            return ready(ReplyOutcome::of(&self.0.replies.put(to.secret, batch))).boxed();
         }
         let queues = self.clone();
         let since = Instant::now();
@@ -173,9 +173,9 @@ impl Queues {
         async move {
             loop {
                 match answer.await {
-                    Ok((response, _)) => return Replied::of(&response),
+                    Ok((response, _)) => return ReplyOutcome::of(&response),
                     Err(Failure::Unreachable(_)) if since.elapsed() < CONNECTED => sleep(AGAIN).await,
-                    Err(_) => return Replied::Gone,
+                    Err(_) => return ReplyOutcome::Gone,
                 }
                 answer = send();
             }
@@ -190,10 +190,10 @@ mod tests {
 
     #[test]
     fn an_address_is_read_as_it_is_written() {
-        let address = Address { node: NodeId(3), secret: 7 << 100 };
+        let address = ReplyAddress { node: NodeId(3), secret: 7 << 100 };
         assert_eq!(address.to_string().parse(), Ok(address));
         for bad in ["", "3", "3.", ".7", "x.7", "3.g", "99999999999.7"] {
-            assert_eq!(bad.parse::<Address>(), Err(()), "{bad}");
+            assert_eq!(bad.parse::<ReplyAddress>(), Err(()), "{bad}");
         }
     }
 

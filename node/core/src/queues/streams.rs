@@ -8,7 +8,7 @@ use model::level::Level;
 use super::{Queues, TopologyFailure};
 use crate::access::{Action, Caller, Create, Delete, Forbidden, Permit};
 use crate::cluster::random_topic_id;
-use crate::cursors::{Stream, StreamError};
+use crate::cursors::{StreamError, StreamHandle};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {
@@ -30,7 +30,7 @@ impl Queues {
         caller: &Caller,
         action: A,
         key: &str,
-    ) -> Result<Option<Permit<A, Stream>>, KeyError> {
+    ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
         match self.stream(key) {
             Ok(Some(stream)) => Ok(Some(self.access().authorize(caller, action, stream)?)),
             absent => {
@@ -41,21 +41,22 @@ impl Queues {
     }
 
     /// The stream of a key, in this node's image.
-    pub fn stream(&self, key: &str) -> Result<Option<Stream>, KeyError> {
+    pub fn stream(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
         if let Some(queue) = self.queue(DEFAULT_VHOST, key) {
-            return Ok(Some(Stream::of_queue(queue)));
+            return Ok(Some(StreamHandle::of_queue(queue)));
         }
         let image = self.image();
         let Some(topic) = image.topic(key) else { return Ok(None) };
-        let stream = Stream::of_partition(&image, topic, PartitionIndex(0)).filter(|_| topic.partitions.len() == 1);
+        let stream =
+            StreamHandle::of_partition(&image, topic, PartitionIndex(0)).filter(|_| topic.partitions.len() == 1);
         stream.map(Some).ok_or_else(|| KeyError::NoStream(key.to_owned()))
     }
 
     /// The streams and queues of the virtual host `/`, and the other topics of one partition.
-    pub fn streams(&self) -> Vec<Stream> {
+    pub fn streams(&self) -> Vec<StreamHandle> {
         let image = self.image();
         let single = image.topics.values().filter(|topic| topic.partitions.len() == 1);
-        let streams = single.filter_map(|topic| Stream::of_partition(&image, topic, PartitionIndex(0)));
+        let streams = single.filter_map(|topic| StreamHandle::of_partition(&image, topic, PartitionIndex(0)));
         streams.filter(|stream| stream.queue().vhost == DEFAULT_VHOST).collect()
     }
 
@@ -72,9 +73,9 @@ impl Queues {
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
-    pub async fn delete_stream(&self, stream: &Permit<Delete, Stream>) -> Result<(), KeyError> {
+    pub async fn delete_stream(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         if !stream.queue().is_own_stream() {
-            return Err(StreamError::Refused(model::stream::Refusal::NotOwnTopic).into());
+            return Err(StreamError::Refused(model::stream::StreamRefusal::NotOwnTopic).into());
         }
         Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }

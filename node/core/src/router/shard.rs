@@ -2,7 +2,7 @@
 //! Bounded by `REQUESTS_MAX`; the listener's budget bounds the bytes.
 //! Reads bypass the queue and use the replicated machine directly.
 use model::assign::Assignor;
-use model::coordinator::{Beat, Beaten, Code, Command, Join, Refusal, Reply, Share, Sync, Who};
+use model::coordinator::{Beat, Beaten, Code, Command, GrowthRefusal, Join, Reply, Share, Sync, Who};
 use model::level::LevelTooLow;
 use model::limits::GROUP_ID_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot};
@@ -12,7 +12,7 @@ const REQUESTS_MAX: usize = 4096;
 
 /// Why a group's request is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
+pub enum CoordinatorError {
     /// Another node coordinates the group. If this node was deposed meanwhile, the request may have been applied.
     #[error("this node does not coordinate the group")]
     NotCoordinator,
@@ -42,21 +42,21 @@ pub enum Denied {
     Refused(#[from] Code),
 }
 
-impl From<Refusal> for Denied {
-    fn from(refusal: Refusal) -> Self {
+impl From<GrowthRefusal> for CoordinatorError {
+    fn from(refusal: GrowthRefusal) -> Self {
         match refusal {
-            Refusal::Full(code) => Denied::Refused(code),
-            Refusal::GroupId => Denied::LongGroupId,
-            Refusal::MemberId => Denied::LongMemberId,
+            GrowthRefusal::Full(code) => CoordinatorError::Refused(code),
+            GrowthRefusal::GroupId => CoordinatorError::LongGroupId,
+            GrowthRefusal::MemberId => CoordinatorError::LongMemberId,
         }
     }
 }
 
-pub type ReplySender<T> = oneshot::Sender<Result<T, Denied>>;
+pub type ReplySender<T> = oneshot::Sender<Result<T, CoordinatorError>>;
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
-pub struct Joining {
+pub struct JoinRequest {
     /// The member id is empty on a first join. The actor sets `is_new`.
     pub join: Join,
     /// Whether a new member without an instance id first receives its member id, and must join again with it.
@@ -65,7 +65,7 @@ pub struct Joining {
 
 /// A ConsumerGroupHeartbeat request. The actor resolves its subscription to topics.
 #[derive(Clone, Debug)]
-pub struct Beating {
+pub struct GroupHeartbeat {
     /// The heartbeat without subscription and topics. A joining member without an id gets one.
     pub beat: Beat,
     /// Topic names; `None`: as before.
@@ -78,7 +78,7 @@ pub struct Beating {
 
 /// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResult {
     pub generation: i32,
     /// Such as `consumer`.
     pub protocol_type: Option<String>,
@@ -95,7 +95,7 @@ pub struct Joined {
 
 /// A SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResult {
     /// Such as `consumer`.
     pub protocol_type: Option<String>,
     /// The protocol that was chosen.
@@ -106,13 +106,13 @@ pub struct Synced {
 
 pub enum GroupRequest {
     /// JoinGroup: answered when the generation is made.
-    Join(Joining, ReplySender<Joined>),
+    Join(JoinRequest, ReplySender<JoinResult>),
     /// SyncGroup: answered when the leader has assigned.
-    Sync(Sync, ReplySender<Synced>),
+    Sync(Sync, ReplySender<SyncResult>),
     /// Heartbeat: answered at once.
     Heartbeat(Who, ReplySender<()>),
     /// ConsumerGroupHeartbeat: answered with the member's id after the commit, or at once if it changes nothing.
-    Beat(Beating, ReplySender<(String, Beaten)>),
+    Beat(GroupHeartbeat, ReplySender<(String, Beaten)>),
     /// Anything that is answered as soon as it is committed.
     Run(Command, ReplySender<Reply>),
 }
@@ -132,9 +132,12 @@ impl ShardHandle {
     ///
     /// # Errors
     /// The actor's refusal, or `Unavailable` if the queue is full or the actor is gone.
-    pub async fn request<T>(&self, request: impl FnOnce(ReplySender<T>) -> GroupRequest) -> Result<T, Denied> {
+    pub async fn request<T>(
+        &self,
+        request: impl FnOnce(ReplySender<T>) -> GroupRequest,
+    ) -> Result<T, CoordinatorError> {
         let (reply_to, answer) = oneshot::channel();
-        self.0.try_send(request(reply_to)).map_err(|_| Denied::Unavailable)?;
-        answer.await.unwrap_or(Err(Denied::Unavailable))
+        self.0.try_send(request(reply_to)).map_err(|_| CoordinatorError::Unavailable)?;
+        answer.await.unwrap_or(Err(CoordinatorError::Unavailable))
     }
 }

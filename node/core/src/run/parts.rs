@@ -106,7 +106,7 @@ pub(super) fn build_rooms(
         store: peers.directory().store(),
         boot: peers.directory().boot(),
         metrics: Arc::new(Metrics::with_store(writer.stats())),
-        groups: raft::Groups::new(options, writer, reader.clone(), peers.clone()),
+        groups: raft::RaftGroups::new(options, writer, reader.clone(), peers.clone()),
         router: Arc::new(Router::new(node, config.raft.node_dead_after)),
         peers: peers.clone(),
         budget: Arc::new(AppendBudget::new(config.limits.append_bytes)),

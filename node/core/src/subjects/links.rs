@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use wire::nats::Message;
 
 use super::Subjects;
-use super::route::{Envelope, Way};
+use super::route::{Envelope, Route};
 use crate::cluster::ListenerKind;
 use crate::cursors::Offers;
 use crate::peer::link::Failure;
@@ -244,5 +244,5 @@ fn envelope<'a>(lengths: [u32; 7], part: &mut &'a [u8]) -> Option<Envelope<'a>> 
     let [vhost, to, groups, subject, reply, headers, payload] = lengths.map(|length| part.split_off(..length as usize));
     let text = |field: Option<&'a [u8]>| str::from_utf8(field?).ok();
     let message = Message { subject: text(subject)?, reply: text(reply)?, headers: headers?, payload: payload? };
-    Some(Envelope { vhost: text(vhost)?, to: text(to)?, message, way: Way::Arrived(text(groups)?) })
+    Some(Envelope { vhost: text(vhost)?, to: text(to)?, message, way: Route::Forwarded(text(groups)?) })
 }

@@ -18,22 +18,22 @@ pub(super) struct Envelope<'a> {
     /// The subject whose subscribers get the message. A message of a stream keeps its own.
     pub(super) to: &'a str,
     pub(super) message: Message<'a>,
-    pub(super) way: Way<'a>,
+    pub(super) way: Route<'a>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way<'a> {
+pub(super) enum Route<'a> {
     ToAll,
     /// To all but the subscriptions of this session.
-    Past(u64),
+    NoEcho(u64),
     /// To all, and within its group to this subscription.
-    Through(u64),
+    Prefer(u64),
     /// From another node: to the subscribers here, and to a member here of these groups, with blanks between them.
-    Arrived(&'a str),
+    Forwarded(&'a str),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Heard {
+pub struct RouteResult {
     pub by_anybody: bool,
     /// The link to another node is behind, so the publisher should pause.
     pub is_congested: bool,
@@ -46,17 +46,17 @@ enum Member<'a> {
 }
 
 impl Subjects {
-    pub(super) fn route(&self, envelope: Envelope<'_>) -> Heard {
+    pub(super) fn route(&self, envelope: Envelope<'_>) -> RouteResult {
         let is_closed = self.0.access.switches().authorization == Authorization::Closed;
         let give = |local: &Local| {
-            envelope.way != Way::Past(local.session)
+            envelope.way != Route::NoEcho(local.session)
                 && (!is_closed || self.may_read(local, envelope.vhost, envelope.to))
                 && local.receiver.deliver(&envelope.message)
         };
-        let has_arrived = matches!(envelope.way, Way::Arrived(_));
+        let has_arrived = matches!(envelope.way, Route::Forwarded(_));
 
         let state = self.0.state.read();
-        let mut heard = Heard::default();
+        let mut heard = RouteResult::default();
         let mut nodes: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
         let mut groups: BTreeMap<&str, Vec<&Members>> = BTreeMap::new();
         state.table.each(envelope.vhost, envelope.to, |audience| {
@@ -71,7 +71,7 @@ impl Subjects {
         });
 
         for (name, members) in groups {
-            if matches!(envelope.way, Way::Arrived(wanted) if !wanted.split(' ').any(|group| group == name)) {
+            if matches!(envelope.way, Route::Forwarded(wanted) if !wanted.split(' ').any(|group| group == name)) {
                 continue;
             }
             match choose(&members, envelope.way, give) {
@@ -97,15 +97,15 @@ impl Subjects {
 }
 
 /// Draws a member of a group, and goes on from there until one has taken the message or is at another node.
-fn choose<'a>(all: &[&'a Members], way: Way<'_>, give: impl Fn(&Local) -> bool) -> Option<Member<'a>> {
+fn choose<'a>(all: &[&'a Members], way: Route<'_>, give: impl Fn(&Local) -> bool) -> Option<Member<'a>> {
     let members = all.iter().flat_map(|members| {
-        let nodes = members.nodes.iter().filter(move |_| !matches!(way, Way::Arrived(_)));
+        let nodes = members.nodes.iter().filter(move |_| !matches!(way, Route::Forwarded(_)));
         let elsewhere = nodes.flat_map(|(node, count)| repeat_n(Member::At(*node), *count as usize));
         members.locals.values().map(Member::Local).chain(elsewhere)
     });
     let count = members.clone().count();
     let drawn = members.cycle().skip(rand::random_range(0..count.max(1))).take(count);
-    let preferred = if let Way::Through(id) = way { all.iter().find_map(|it| it.locals.get(&id)) } else { None };
+    let preferred = if let Route::Prefer(id) = way { all.iter().find_map(|it| it.locals.get(&id)) } else { None };
 
     preferred.map(Member::Local).into_iter().chain(drawn).find(|member| match member {
         Member::Local(local) => give(local),

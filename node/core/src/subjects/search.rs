@@ -6,9 +6,9 @@ use std::ops::Range;
 use model::stream::Position;
 use model::subject;
 
-use super::{Session, StreamFailure};
+use super::{StreamFailure, SubjectSession};
 use crate::access::{Delete, Permit, Read};
-use crate::cursors::{Entry, Keep, Mark, Span, Stream, StreamError, Trim};
+use crate::cursors::{RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 
 const PAGE: usize = 4_096;
 /// About a million subjects.
@@ -17,7 +17,7 @@ const SUBJECT_BYTES: usize = 48;
 
 /// Which messages a purge removes.
 #[derive(Clone, Debug, Default)]
-pub struct Purge {
+pub struct PurgeRequest {
     /// Only those whose subject matches.
     pub pattern: Option<String>,
     /// Only those below this offset.
@@ -33,29 +33,37 @@ pub struct Found {
     pub last: i64,
 }
 
-impl Session {
+impl SubjectSession {
     /// Returns how many messages have gone.
-    pub async fn purge(&self, stream: &Permit<Delete, Stream>, purge: Purge) -> Result<u64, StreamFailure> {
+    pub async fn purge(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        purge: PurgeRequest,
+    ) -> Result<u64, StreamFailure> {
         self.listening(stream)?;
         Ok(self.purge_log(stream, purge).await?)
     }
 
-    pub(super) async fn purge_log(&self, stream: &Permit<Delete, Stream>, purge: Purge) -> Result<u64, StreamError> {
+    pub(super) async fn purge_log(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        purge: PurgeRequest,
+    ) -> Result<u64, StreamError> {
         // The end is fixed first, so that a call which is repeated takes no newer message.
         let end = self
             .subjects
             .cursors()
-            .describe(&Permit::node(Stream::clone(stream)))
+            .describe(&Permit::node(StreamHandle::clone(stream)))
             .await?
             .next
             .min(purge.before.unwrap_or(i64::MAX));
         let Some(pattern) = purge.pattern.filter(|pattern| pattern != subject::REST) else {
-            let trim = Trim { keep: Keep::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
+            let trim = TrimRequest { keep: TrimStrategy::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
             return self.subjects.cursors().trim(stream, trim).await;
         };
 
         let _one_of_few = self.subjects.0.searches.acquire().await;
-        let reading = Permit::node(Stream::clone(stream));
+        let reading = Permit::node(StreamHandle::clone(stream));
         let mut left = 0..end;
         let mut kept = 0;
         let mut removed = 0;
@@ -71,10 +79,18 @@ impl Session {
     }
 
     /// Returns whether the message was there.
-    pub async fn delete_message(&self, stream: &Permit<Delete, Stream>, offset: i64) -> Result<bool, StreamFailure> {
+    pub async fn delete_message(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        offset: i64,
+    ) -> Result<bool, StreamFailure> {
         self.listening(stream)?;
-        let span = Span { to: Mark::Offset(offset + 1), confirmed: true, ..Span::tail(Mark::Offset(offset), 1) };
-        let page = self.subjects.cursors().read(&Permit::node(Stream::clone(stream)), span).await?;
+        let span = ReadRange {
+            to: RangeBound::Offset(offset + 1),
+            confirmed: true,
+            ..ReadRange::tail(RangeBound::Offset(offset), 1)
+        };
+        let page = self.subjects.cursors().read(&Permit::node(StreamHandle::clone(stream)), span).await?;
         let Some(entry) = page.entries.first() else { return Ok(false) };
         self.subjects.cursors().erase(stream, vec![entry.position]).await?;
         Ok(true)
@@ -83,7 +99,7 @@ impl Session {
     /// The subjects below the offset `end` that match one of the patterns.
     pub async fn subjects_in(
         &self,
-        stream: &Permit<Read, Stream>,
+        stream: &Permit<Read, StreamHandle>,
         patterns: &[String],
         end: i64,
     ) -> Result<BTreeMap<String, Found>, StreamError> {
@@ -114,11 +130,11 @@ impl Session {
     /// The newest matching records of `left`, the last first, and takes them off. `None` once there are no more.
     async fn last_page(
         &self,
-        stream: &Permit<Read, Stream>,
+        stream: &Permit<Read, StreamHandle>,
         left: &mut Range<i64>,
         pattern: &str,
-    ) -> Result<Option<Vec<Entry>>, StreamError> {
-        let span = Span { backwards: true, ..Span::tail(Mark::START, PAGE) }.within(left);
+    ) -> Result<Option<Vec<StreamEntry>>, StreamError> {
+        let span = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, PAGE) }.within(left);
         let page = self.subjects.cursors().search(stream, span, pattern).await?;
         *left = page.rest;
         Ok(Some(page.entries).filter(|entries| !entries.is_empty()))

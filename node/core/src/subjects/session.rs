@@ -16,12 +16,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::amqp::{Properties, ShortStr, TableBuilder, Value};
 use wire::nats::{self, Message};
 
-use super::route::{Envelope, Way};
+use super::route::{Envelope, Route};
 use super::table::Local;
-use super::{Heard, Receiver, Subjects};
+use super::{Receiver, RouteResult, Subjects};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, on_topic_of};
 use crate::base::message::Content;
-use crate::cursors::{self, PublishOptions, Stream};
+use crate::cursors::{self, PublishOptions, StreamHandle};
 use crate::peer::subjects::{Interest, Role};
 
 /// The memory of a node's subscriptions and of a session's, and what one counts for each word besides its texts.
@@ -36,7 +36,7 @@ const SYSTEM: &str = "$JS.";
 const REQUESTER: &str = "Nats-Request-Info";
 
 /// A client in its virtual host.
-pub struct Session {
+pub struct SubjectSession {
     pub(super) subjects: Subjects,
     pub caller: Arc<Caller>,
     pub vhost: String,
@@ -46,7 +46,7 @@ pub struct Session {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum SubjectError {
     #[error("a subject has up to 64 words between dots, none empty, and only the last can be >")]
     Invalid,
     /// Whoever answers would make a request in its own name.
@@ -60,10 +60,10 @@ pub enum Refused {
 
 /// A subject to which the session may have messages sent.
 #[derive(Clone, Debug)]
-pub struct Inbox(String);
+pub struct ReplyInbox(String);
 
 /// A subscription, until it is dropped.
-pub struct Subscription {
+pub struct SubjectSubscription {
     subjects: Subjects,
     interest: Arc<Interest>,
     pub id: u64,
@@ -75,17 +75,17 @@ struct Receivers<'a>(&'a [Arc<Queue>]);
 
 /// A stream that listens to subjects, with its rules as this node's image has them.
 #[derive(Clone, Debug)]
-pub struct Listening {
-    pub stream: Stream,
+pub struct BoundStream {
+    pub stream: StreamHandle,
     pub rules: Arc<SubjectStream>,
 }
 
 /// Where a published message has gone, and where it has yet to go.
 #[derive(Default)]
-pub struct Published {
-    pub heard: Heard,
-    /// The stream that listens to the subject, for [`Session::store`].
-    pub stream: Option<Listening>,
+pub struct PublishTargets {
+    pub heard: RouteResult,
+    /// The stream that listens to the subject, for [`SubjectSession::store`].
+    pub stream: Option<BoundStream>,
     /// Ends when the queues that are bound to the subject have the message.
     pub copies: Option<BoxFuture<'static, ()>>,
 }
@@ -96,7 +96,7 @@ impl Guarded for Receivers<'_> {
     }
 }
 
-impl Inbox {
+impl ReplyInbox {
     pub fn subject(&self) -> &str {
         &self.0
     }
@@ -109,7 +109,7 @@ impl Interest {
     }
 }
 
-impl Drop for Subscription {
+impl Drop for SubjectSubscription {
     fn drop(&mut self) {
         self.subjects.change(|state| {
             state.table.remove(&self.interest, self.id);
@@ -121,18 +121,24 @@ impl Drop for Subscription {
 }
 
 impl Subjects {
-    pub fn session(&self, caller: Caller, vhost: &str) -> Result<Session, Forbidden> {
+    pub fn session(&self, caller: Caller, vhost: &str) -> Result<SubjectSession, Forbidden> {
         self.0.access.authorize(&caller, Read, Resource::vhost(vhost))?;
         Ok(self.session_of(caller, vhost))
     }
 
-    fn session_of(&self, caller: Caller, vhost: &str) -> Session {
+    fn session_of(&self, caller: Caller, vhost: &str) -> SubjectSession {
         let bytes = Arc::new(Semaphore::new(SESSION_BYTES_MAX));
-        Session { subjects: self.clone(), caller: Arc::new(caller), vhost: vhost.to_owned(), id: self.new_id(), bytes }
+        SubjectSession {
+            subjects: self.clone(),
+            caller: Arc::new(caller),
+            vhost: vhost.to_owned(),
+            id: self.new_id(),
+            bytes,
+        }
     }
 }
 
-impl Session {
+impl SubjectSession {
     pub fn access(&self) -> &Access {
         &self.subjects.0.access
     }
@@ -142,8 +148,12 @@ impl Session {
         self.subjects.session_of(Caller::owner(), &self.vhost)
     }
 
-    fn check_publish(&self, subject: &str) -> Result<(), Refused> {
-        if subject::is_valid(subject) { Ok(self.authorize_key(Write, Some(subject))?) } else { Err(Refused::Invalid) }
+    fn check_publish(&self, subject: &str) -> Result<(), SubjectError> {
+        if subject::is_valid(subject) {
+            Ok(self.authorize_key(Write, Some(subject))?)
+        } else {
+            Err(SubjectError::Invalid)
+        }
     }
 
     /// Asks for a right on `amq.nats`, and on one of its keys.
@@ -160,9 +170,9 @@ impl Session {
         subject: &str,
         group: Option<&str>,
         receiver: Arc<dyn Receiver>,
-    ) -> Result<Subscription, Refused> {
+    ) -> Result<SubjectSubscription, SubjectError> {
         if !subject::is_valid(subject) {
-            return Err(Refused::Invalid);
+            return Err(SubjectError::Invalid);
         }
         // A pattern is asked for with each message. Other nodes cannot do that for the member that they choose, so
         // in a group it needs what a binding does.
@@ -171,11 +181,12 @@ impl Session {
         let role = group.map_or(Role::Subscriber, |group| Role::Member(group.to_owned()));
         let interest = Arc::new(Interest { vhost: self.vhost.clone(), subject: subject.to_owned(), role });
 
-        let bytes = self.bytes.clone().try_acquire_many_owned(interest.bytes() as u32).map_err(|_| Refused::TooMany)?;
+        let bytes =
+            self.bytes.clone().try_acquire_many_owned(interest.bytes() as u32).map_err(|_| SubjectError::TooMany)?;
         let id = self.subjects.new_id();
         self.subjects.change(|state| {
             if state.own_bytes + interest.bytes() > SUBSCRIPTIONS_BYTES_MAX {
-                return Err(Refused::TooMany);
+                return Err(SubjectError::TooMany);
             }
             state.own_bytes += interest.bytes();
             state.count_own(&interest, 1);
@@ -183,7 +194,7 @@ impl Session {
             Ok(())
         })?;
         self.subjects.metrics.traffic.subjects.subscriptions.inc();
-        Ok(Subscription { subjects: self.subjects.clone(), interest, id, _of_session: bytes })
+        Ok(SubjectSubscription { subjects: self.subjects.clone(), interest, id, _of_session: bytes })
     }
 
     /// Whether a subscription matches the subject: one of another node, or one of this node that may read it.
@@ -197,18 +208,18 @@ impl Session {
         is_heard
     }
 
-    pub fn inbox(&self, subject: &str) -> Result<Inbox, Refused> {
-        self.check_reply(subject).map(|()| Inbox(subject.to_owned()))
+    pub fn inbox(&self, subject: &str) -> Result<ReplyInbox, SubjectError> {
+        self.check_reply(subject).map(|()| ReplyInbox(subject.to_owned()))
     }
 
-    fn check_reply(&self, subject: &str) -> Result<(), Refused> {
-        if subject.starts_with(SYSTEM) { Err(Refused::System) } else { self.check_publish(subject) }
+    fn check_reply(&self, subject: &str) -> Result<(), SubjectError> {
+        if subject.starts_with(SYSTEM) { Err(SubjectError::System) } else { self.check_publish(subject) }
     }
 
     /// Sends the node's answer to the subscribers of an inbox, and to no stream or queue. In a group it goes to the
     /// subscription `through`. Returns whether anybody has got it.
-    pub fn send(&self, inbox: &Inbox, message: Message<'_>, through: Option<u64>) -> bool {
-        let way = through.map_or(Way::ToAll, Way::Through);
+    pub fn send(&self, inbox: &ReplyInbox, message: Message<'_>, through: Option<u64>) -> bool {
+        let way = through.map_or(Route::ToAll, Route::Prefer);
         self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).by_anybody
     }
 
@@ -223,12 +234,12 @@ impl Session {
         if self.is_heard(request.subject) && subject::is_valid(request.subject) && is_allowed() {
             // Only the node answers.
             let message = Message { reply: "", headers: &[], ..request };
-            self.subjects.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Way::ToAll });
+            self.subjects.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Route::ToAll });
         }
     }
 
     /// The entry for publishing: hands the message to its subscribers and its queues, and finds its stream.
-    pub fn publish(&self, message: Message<'_>, echoes: bool) -> Result<Published, Refused> {
+    pub fn publish(&self, message: Message<'_>, echoes: bool) -> Result<PublishTargets, SubjectError> {
         self.check_publish(message.subject)?;
         if !message.reply.is_empty() {
             self.check_reply(message.reply)?;
@@ -243,10 +254,10 @@ impl Session {
         }
 
         self.subjects.metrics.traffic.subjects.published.inc();
-        let way = if echoes { Way::ToAll } else { Way::Past(self.id) };
+        let way = if echoes { Route::ToAll } else { Route::NoEcho(self.id) };
         let mut heard = self.subjects.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
         heard.by_anybody |= stream.is_some() || !queues.is_empty();
-        Ok(Published { heard, stream, copies: self.copy_to(queues, message) })
+        Ok(PublishTargets { heard, stream, copies: self.copy_to(queues, message) })
     }
 
     /// Whoever answers a request must not store for the client where the client may not.
@@ -260,7 +271,7 @@ impl Session {
     }
 
     /// The stream that listens to the message's subject, and the other queues that its bindings lead to.
-    fn receivers_of(&self, message: Message<'_>) -> (Option<Listening>, Vec<Arc<Queue>>) {
+    fn receivers_of(&self, message: Message<'_>) -> (Option<BoundStream>, Vec<Arc<Queue>>) {
         let routed = Routed { keys: &[message.subject], headers: &Fields(message), waits: false };
         let mut queues =
             self.subjects.queues().route(&self.vhost, SUBJECTS_EXCHANGE, &routed).unwrap_or_default().queues;
@@ -268,7 +279,7 @@ impl Session {
         let listening = queues.iter().enumerate().find_map(|(place, queue)| {
             let rules = self.subjects.image.borrow().subject_stream(queue)?.clone();
             let listens = rules.subjects.iter().any(|pattern| subject::matches(pattern, message.subject));
-            listens.then(|| (place, Listening { stream: Stream::of_queue(queue.clone()), rules }))
+            listens.then(|| (place, BoundStream { stream: StreamHandle::of_queue(queue.clone()), rules }))
         });
         if let Some((place, _)) = &listening {
             queues.remove(*place);

@@ -2,21 +2,21 @@
 //! Invariant: the log's apply judges what a publisher expects, so of two that expect the same, one wins.
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use model::stream::{Condition, IdRefusal, Keeping, KeyEnd, Refusal, Replaces, Unmet, WantedId};
+use model::stream::{Condition, IdRefusal, KeyEnd, Replaces, StreamLimits, StreamRefusal, UnmetCondition, WantedId};
 use model::subject;
 use wire::nats::{self, Message};
 
 use super::session::without_requester;
-use super::{Listening, Purge, Session};
+use super::{BoundStream, PurgeRequest, SubjectSession};
 use crate::access::{Delete, Permit, Write};
-use crate::cursors::{Mark, NewEntry, Span, Stream, StreamError, digest};
+use crate::cursors::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
 
 /// How often a publish reads the log to check what it expects, while other publishes come between.
 const CHECKS_MAX: usize = 16;
 
 /// What a publisher asks for besides storing its message. A sequence is the offset after its record; 0 is none.
 #[derive(Clone, Debug, Default)]
-pub struct Storing {
+pub struct StoreOptions {
     /// A message with the same id, stored shortly before, makes this one a duplicate.
     pub id: Option<Vec<u8>>,
     pub replaces: Replaces,
@@ -36,24 +36,24 @@ pub struct Stored {
 type Outcome = Result<Stored, StreamError>;
 
 /// Whether the publishes in flight may be more than the stream keeps.
-fn is_short(keeping: &Keeping) -> bool {
-    keeping.messages.is_some_and(|max| max < 65_536) || keeping.bytes.is_some_and(|max| max < 64 << 20)
+fn is_short(limits: &StreamLimits) -> bool {
+    limits.messages.is_some_and(|max| max < 65_536) || limits.bytes.is_some_and(|max| max < 64 << 20)
 }
 
-fn unmet<T>(why: Unmet) -> Result<T, StreamError> {
-    Err(Refusal::Id(IdRefusal::Unmet(why)).into())
+fn unmet<T>(why: UnmetCondition) -> Result<T, StreamError> {
+    Err(StreamRefusal::Id(IdRefusal::Unmet(why)).into())
 }
 
-impl Session {
+impl SubjectSession {
     /// Queues the message before it returns, unless it expects something of another subject than its own. The future
     /// ends once a majority has the message; dropping it takes nothing back.
     pub fn store<'a>(
         &'a self,
-        listening: Listening,
+        listening: BoundStream,
         message: Message<'_>,
-        storing: Storing,
+        storing: StoreOptions,
     ) -> Result<BoxFuture<'a, Outcome>, StreamError> {
-        let is_indexed = listening.rules.keeping.is_indexed;
+        let is_indexed = listening.rules.limits.is_indexed;
         if storing.replaces != Replaces::Nothing {
             self.access().authorize(&self.caller, Delete, &listening.stream)?;
         }
@@ -64,8 +64,8 @@ impl Session {
         let condition = Condition {
             key: (is_indexed || of_key.is_some()).then(|| digest(&[message.subject.as_bytes()])),
             replaces: storing.replaces,
-            next: storing.last_sequence,
-            once: storing.last_id.as_ref().map(|id| digest(&[id])),
+            expected_offset: storing.last_sequence,
+            expected_last_message_id: storing.last_id.as_ref().map(|id| digest(&[id])),
             of_key,
         };
         let needs_reading = storing.last_of_subject.is_some() && !(is_own_subject && is_indexed);
@@ -82,14 +82,14 @@ impl Session {
         Ok(Box::pin(async move {
             let subject = str::from_utf8(&subject).unwrap_or_default();
             let message = Message { subject, reply: "", headers: &headers, payload: &payload };
-            let stored = match if let Some(first) = first { first.await } else { unmet(Unmet::Unchecked) } {
-                Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked)))) => {
+            let stored = match if let Some(first) = first { first.await } else { unmet(UnmetCondition::Unchecked) } {
+                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unchecked)))) => {
                     self.store_checked(&stream, message, &storing, condition).await?
                 }
                 stored => stored?,
             };
             if rolls_up_pattern {
-                let purge = Purge { pattern: Some(subject.to_owned()), before: Some(stored.offset), keep: 0 };
+                let purge = PurgeRequest { pattern: Some(subject.to_owned()), before: Some(stored.offset), keep: 0 };
                 self.purge_log(&Permit::node(stream.into_inner()), purge).await?;
             }
             Ok(stored)
@@ -99,39 +99,43 @@ impl Session {
     /// Looks for the last message of the expected subject, and appends on condition that no further one has come.
     async fn store_checked(
         &self,
-        stream: &Permit<Write, Stream>,
+        stream: &Permit<Write, StreamHandle>,
         message: Message<'_>,
-        storing: &Storing,
+        storing: &StoreOptions,
         condition: Condition,
     ) -> Outcome {
         let pattern = storing.of_subject.as_deref().unwrap_or(message.subject);
         for _ in 0..CHECKS_MAX {
             let one_of_few = self.subjects.0.searches.acquire().await;
-            let checked = self.subjects.cursors().describe(&Permit::node(Stream::clone(stream))).await?.next;
-            let span = Span { to: Mark::Offset(checked), backwards: true, ..Span::tail(Mark::START, 1) };
-            let found = self.subjects.cursors().search(&Permit::node(Stream::clone(stream)), span, pattern).await?;
+            let checked = self.subjects.cursors().describe(&Permit::node(StreamHandle::clone(stream))).await?.next;
+            let span =
+                ReadRange { to: RangeBound::Offset(checked), backwards: true, ..ReadRange::tail(RangeBound::START, 1) };
+            let found =
+                self.subjects.cursors().search(&Permit::node(StreamHandle::clone(stream)), span, pattern).await?;
             drop(one_of_few);
             let next = found.entries.first().map_or(0, |last| last.position.offset + 1);
             if storing.last_of_subject != Some(next) {
-                return unmet(Unmet::Unexpected(next));
+                return unmet(UnmetCondition::Unexpected(next));
             }
 
-            let condition = match (condition.of_key, condition.next) {
+            let condition = match (condition.of_key, condition.expected_offset) {
                 (Some(_), _) => Condition { of_key: Some(KeyEnd { next, checked }), ..condition },
-                (None, Some(expected)) if expected != checked => return unmet(Unmet::Unexpected(checked)),
-                (None, _) => Condition { next: Some(checked), ..condition },
+                (None, Some(expected)) if expected != checked => return unmet(UnmetCondition::Unexpected(checked)),
+                (None, _) => Condition { expected_offset: Some(checked), ..condition },
             };
             match self.append_message(stream, message, storing.id.as_deref(), condition)?.await {
-                Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Unchecked | Unmet::Unexpected(_))))) => {}
+                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(
+                    UnmetCondition::Unchecked | UnmetCondition::Unexpected(_),
+                )))) => {}
                 outcome => return outcome,
             }
         }
-        unmet(Unmet::Unchecked)
+        unmet(UnmetCondition::Unchecked)
     }
 
     fn append_message(
         &self,
-        stream: &Permit<Write, Stream>,
+        stream: &Permit<Write, StreamHandle>,
         message: Message<'_>,
         id: Option<&[u8]>,
         condition: Condition,
@@ -140,7 +144,7 @@ impl Session {
         let headers: Vec<_> = nats::fields(&block).map(|(name, value)| (name, Some(value))).collect();
         // A new leader cannot find a first copy that was replaced or pushed out meanwhile, and would store the resend.
         let is_short =
-            self.subjects.image.borrow().subject_stream(stream.queue()).is_some_and(|it| is_short(&it.keeping));
+            self.subjects.image.borrow().subject_stream(stream.queue()).is_some_and(|it| is_short(&it.limits));
         let drawn = (id.is_none() && (is_short || condition != Condition::default())).then(rand::random::<[u8; 16]>);
         let once = id.or(drawn.as_ref().map(|drawn| &drawn[..])).map(|id| [id]);
 
@@ -154,7 +158,7 @@ impl Session {
         let has_id = id.is_some();
         let appended = self.subjects.cursors().append(stream, &entry)?.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
-            Err(StreamError::Refused(Refusal::Id(IdRefusal::Unmet(Unmet::Duplicate(offset))))) => {
+            Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })
             }
             Err(error) => Err(error),
@@ -167,7 +171,7 @@ impl Session {
         let node = self.of_node();
         let message = Message { subject, payload, ..Message::default() };
         let Ok(published) = node.publish(message, true) else { return };
-        if let Some(Ok(stored)) = published.stream.map(|stream| node.store(stream, message, Storing::default())) {
+        if let Some(Ok(stored)) = published.stream.map(|stream| node.store(stream, message, StoreOptions::default())) {
             drop(stored.await);
         }
         if let Some(copies) = published.copies {

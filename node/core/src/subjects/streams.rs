@@ -9,10 +9,10 @@ use model::named::Named;
 use model::subject;
 use tokio::time::sleep;
 
-use super::{Listening, Session};
+use super::{BoundStream, SubjectSession};
 use crate::access::{Action, Delete, Describe, Forbidden, Permit, Read};
 use crate::cluster::random_topic_id;
-use crate::cursors::{NamedCursor, Stream, StreamError};
+use crate::cursors::{NamedCursor, StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
 
 /// The subjects of one stream.
@@ -45,10 +45,10 @@ impl From<Forbidden> for StreamFailure {
     }
 }
 
-impl Session {
+impl SubjectSession {
     /// A stream or a queue of the virtual host, or else a topic of one partition. A caller that may not do `action` to
     /// it never learns whether it exists.
-    pub async fn stream_for<A: Action>(&self, action: A, name: &str) -> Result<Permit<A, Stream>, StreamFailure> {
+    pub async fn stream_for<A: Action>(&self, action: A, name: &str) -> Result<Permit<A, StreamHandle>, StreamFailure> {
         if self.find(name).is_none() {
             self.access().authorize(&self.caller, action, Resource::topic(&topic_name(&self.vhost, name)))?;
             // Another node may just have made it.
@@ -59,7 +59,7 @@ impl Session {
         Ok(self.access().authorize(&self.caller, action, self.find(name).ok_or(StreamFailure::Missing)?)?)
     }
 
-    fn find(&self, name: &str) -> Option<Stream> {
+    fn find(&self, name: &str) -> Option<StreamHandle> {
         match self.vhost.as_str() {
             DEFAULT_VHOST => self
                 .subjects
@@ -68,7 +68,7 @@ impl Session {
                 .ok()
                 .flatten()
                 .filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
-            vhost => self.subjects.queues().queue(vhost, name).map(Stream::of_queue),
+            vhost => self.subjects.queues().queue(vhost, name).map(StreamHandle::of_queue),
         }
     }
 
@@ -86,19 +86,22 @@ impl Session {
         Ok(self.access().authorize(&self.caller, action, stream.cursor(name))?)
     }
 
-    pub fn listening(&self, stream: &Stream) -> Result<Listening, StreamFailure> {
+    pub fn listening(&self, stream: &StreamHandle) -> Result<BoundStream, StreamFailure> {
         let rules = self.subjects.image.borrow().subject_stream(stream.queue()).cloned();
-        Ok(Listening {
+        Ok(BoundStream {
             stream: stream.clone(),
             rules: rules.ok_or_else(|| StreamFailure::Foreign(stream.name().to_owned()))?,
         })
     }
 
     /// The streams that listen to subjects and that the caller may see, by name.
-    pub fn all_listening(&self) -> Vec<(Permit<Describe, Stream>, Arc<SubjectStream>)> {
+    pub fn all_listening(&self) -> Vec<(Permit<Describe, StreamHandle>, Arc<SubjectStream>)> {
         let image = self.subjects.image();
         let seen = image.subject_streams(&self.vhost).filter_map(|(queue, rules)| {
-            Some((self.access().offer(&self.caller, Describe, Stream::of_queue(queue.clone()))?, rules.clone()))
+            Some((
+                self.access().authorize_quietly(&self.caller, Describe, StreamHandle::of_queue(queue.clone()))?,
+                rules.clone(),
+            ))
         });
         seen.collect()
     }
@@ -107,13 +110,13 @@ impl Session {
     pub async fn put_stream(
         &self,
         name: &str,
-        known: Option<&Listening>,
+        known: Option<&BoundStream>,
         mut rules: SubjectStream,
     ) -> Result<(), StreamFailure> {
         check_subjects(&rules.subjects).map_err(StreamFailure::Invalid)?;
-        let version = known.map_or(0, |known| known.rules.keeping.version) + 1;
-        rules.keeping.version = version;
-        if let Some(known) = known.filter(|known| rules.keeping.is_indexed && !known.rules.keeping.is_indexed)
+        let version = known.map_or(0, |known| known.rules.limits.version) + 1;
+        rules.limits.version = version;
+        if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
             && self.subjects.cursors().describe(&Permit::node(known.stream.clone())).await?.length > 0
         {
             let why = "only an empty stream can gain max_msgs_per_subject or allow_rollup_hdrs";
@@ -145,7 +148,7 @@ impl Session {
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
-    pub async fn delete_listening(&self, stream: &Permit<Delete, Stream>) -> Result<(), StreamFailure> {
+    pub async fn delete_listening(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), StreamFailure> {
         self.listening(stream)?;
         Ok(self.subjects.queues().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }

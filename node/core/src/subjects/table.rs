@@ -8,7 +8,7 @@ use model::subject::{ONE, REST};
 use wire::nats::Message;
 
 use crate::access::Caller;
-use crate::peer::subjects::{Interest, Role, Source};
+use crate::peer::subjects::{Interest, PushConsumer, Role};
 
 /// Where the messages of a subscription go. Called while the table is locked, so it must neither wait nor subscribe.
 pub trait Receiver: Send + Sync {
@@ -16,7 +16,7 @@ pub trait Receiver: Send + Sync {
     fn deliver(&self, message: &Message<'_>) -> bool;
 
     /// A cursor pushes to the subscription's subject. It may be offered again.
-    fn offer(&self, source: &Source);
+    fn offer(&self, source: &PushConsumer);
 }
 
 /// A subscription of this node.
@@ -40,7 +40,7 @@ pub(super) struct Members {
 pub(super) struct Audience {
     pub(super) subscribers: Members,
     pub(super) groups: BTreeMap<String, Members>,
-    sources: BTreeSet<(Source, NodeId)>,
+    sources: BTreeSet<(PushConsumer, NodeId)>,
 }
 
 #[derive(Default)]

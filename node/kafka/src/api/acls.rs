@@ -3,7 +3,7 @@ use model::controller::security::{Acl, Kind, Operation};
 use wire::kafka::{ErrorCode, Str};
 
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// In a filter: any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
@@ -39,7 +39,7 @@ impl Fields {
         }
     }
 
-    pub(super) fn acl(self) -> Result<Acl, Refusal> {
+    pub(super) fn acl(self) -> Result<Acl, KafkaError> {
         let text = |text: Option<Str>| text.unwrap_or_default().as_str().to_owned();
         let is_exact = matches!((self.pattern, self.permission), (LITERAL | PREFIXED, DENY | ALLOW));
         match (Kind::of_kafka(self.kind), Operation::of_kafka(self.operation)) {
@@ -52,16 +52,20 @@ impl Fields {
                 operation,
                 is_deny: self.permission == DENY,
             }),
-            _ => Err(Refusal::new(ErrorCode::InvalidRequest, "An ACL has no part that is UNKNOWN, ANY or MATCH.")),
+            _ => Err(KafkaError::new(ErrorCode::InvalidRequest, "An ACL has no part that is UNKNOWN, ANY or MATCH.")),
         }
     }
 
-    pub(super) fn check_filter(&self) -> Result<(), Refusal> {
+    pub(super) fn check_filter(&self) -> Result<(), KafkaError> {
         let is_known = (self.kind == ANY || Kind::of_kafka(self.kind).is_some())
             && (self.operation == ANY || Operation::of_kafka(self.operation).is_some())
             && (ANY..=PREFIXED).contains(&self.pattern)
             && (ANY..=ALLOW).contains(&self.permission);
-        if is_known { Ok(()) } else { Err(Refusal::new(ErrorCode::InvalidRequest, "A part of the filter is UNKNOWN.")) }
+        if is_known {
+            Ok(())
+        } else {
+            Err(KafkaError::new(ErrorCode::InvalidRequest, "A part of the filter is UNKNOWN."))
+        }
     }
 
     pub(super) fn finds(&self, acl: &Acl) -> bool {
@@ -89,10 +93,10 @@ fn permission(acl: &Acl) -> i8 {
 }
 
 /// Tools take this code for a cluster without an authorizer, and leave their ACL pages out.
-pub(super) fn check_enabled(call: &Call) -> Result<(), Refusal> {
+pub(super) fn check_enabled(call: &Call) -> Result<(), KafkaError> {
     if call.rooms().image().security().users.is_empty() {
         let words = "The cluster has no user yet: run `flotilla user add NAME --role admin` on a node.";
-        return Err(Refusal::new(ErrorCode::SecurityDisabled, words));
+        return Err(KafkaError::new(ErrorCode::SecurityDisabled, words));
     }
     Ok(())
 }

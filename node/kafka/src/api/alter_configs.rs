@@ -9,7 +9,7 @@ use wire::kafka::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use super::configs::{Asked, alter};
 use super::control;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
@@ -20,8 +20,8 @@ pub(crate) async fn answer(call: Call, request: AlterConfigsRequest) -> AlterCon
     let responses =
         alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, refusal)| {
             AlterConfigsResourceResponse {
-                error_code: Refusal::code_of(refusal.as_ref()),
-                error_message: refusal.as_ref().and_then(Refusal::text),
+                error_code: KafkaError::code_of(refusal.as_ref()),
+                error_message: refusal.as_ref().and_then(KafkaError::text),
                 resource_type,
                 resource_name,
                 ..Default::default()
@@ -38,7 +38,7 @@ fn change(
     intake: ConfigIntake,
     resource: ConfigResource,
     asked: Vec<AlterableConfig>,
-) -> Result<(ConfigResource, Configs), Refusal> {
+) -> Result<(ConfigResource, Configs), KafkaError> {
     let configs = asked.into_iter().map(|config| entry(intake, &resource, config)).collect::<Result<_, _>>()?;
     Ok((resource, configs))
 }
@@ -47,10 +47,10 @@ fn entry(
     intake: ConfigIntake,
     resource: &ConfigResource,
     config: AlterableConfig,
-) -> Result<(String, String), Refusal> {
+) -> Result<(String, String), KafkaError> {
     let key = config.name.as_str();
     match config.value {
         Some(value) => intake.entry(resource, key, value.as_str()).map_err(control::refusal),
-        None => Err(Refusal::new(ErrorCode::InvalidRequest, format!("Null value not supported for : {key}"))),
+        None => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Null value not supported for : {key}"))),
     }
 }

@@ -10,7 +10,7 @@ use wire::kafka::messages::{AlterPartitionReassignmentsRequest, AlterPartitionRe
 
 use super::control::{self, patience, refuse_twice};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(
     call: Call,
@@ -35,8 +35,8 @@ pub(crate) async fn answer(
         let refusal = result.err();
         ReassignablePartitionResponse {
             partition_index,
-            error_code: Refusal::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(Refusal::text),
+            error_code: KafkaError::code_of(refusal.as_ref()),
+            error_message: refusal.as_ref().and_then(KafkaError::text),
             ..Default::default()
         }
     });
@@ -52,7 +52,7 @@ pub(crate) async fn answer(
 }
 
 /// A null list of replicas cancels the reassignment.
-fn change(topic: String, asked: ReassignablePartition) -> Result<ReplicaChange, Refusal> {
+fn change(topic: String, asked: ReassignablePartition) -> Result<ReplicaChange, KafkaError> {
     let to = match asked.replicas {
         Some(ids) => Wanted::On(super::nodes(&ids)?),
         None => Wanted::Before,

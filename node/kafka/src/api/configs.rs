@@ -8,9 +8,9 @@ use node_core::cluster::outcome;
 use node_core::config::Config;
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::{self, PATIENCE, refuse_twice};
+use super::control::{self, DEFAULT_TIMEOUT, refuse_twice};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Kafka's ConfigResource.Type on the wire.
 pub(super) const TOPIC: i8 = 2;
@@ -24,8 +24,8 @@ pub(super) const CLIENT_METRICS: i8 = 16;
 pub(super) const GROUP: i8 = 32;
 
 /// The resource of a request.
-pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
-    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, KafkaError> {
+    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     match kind {
         TOPIC => Ok(ConfigResource::Topic(name.to_owned())),
         BROKER if name.is_empty() => Ok(ConfigResource::Cluster),
@@ -33,14 +33,14 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> 
             Ok(id) => Ok(ConfigResource::Node(NodeId(id))),
             Err(_) => {
                 let words = format!("Node id must be an integer, but it is: {name}");
-                Err(Refusal::new(ErrorCode::InvalidRequest, words))
+                Err(KafkaError::new(ErrorCode::InvalidRequest, words))
             }
         },
         BROKER_LOGGER => refuse("Log levels are changed by IncrementalAlterConfigs."),
         GROUP | CLIENT_METRICS if name.is_empty() => refuse("The name of a group or a subscription must not be empty."),
         GROUP => Ok(ConfigResource::Group(name.to_owned())),
         CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
-        _ => Err(Refusal::new(ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))),
+        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))),
     }
 }
 
@@ -52,16 +52,16 @@ pub(super) type Asked<A> = ((i8, String), A);
 pub(super) async fn alter<A, T: Guarded>(
     call: &Call,
     asked: Vec<Asked<A>>,
-    change: impl Fn(ConfigResource, A) -> Result<T, Refusal>,
+    change: impl Fn(ConfigResource, A) -> Result<T, KafkaError>,
     command: impl FnOnce(Vec<T>) -> Command,
-) -> Vec<(i8, Str, Option<Refusal>)> {
+) -> Vec<(i8, Str, Option<KafkaError>)> {
     let names: Vec<(i8, Str)> = asked.iter().map(|((kind, name), _)| (*kind, name.clone().into())).collect();
     let items = refuse_twice(asked, |(kind, name)| format!("Resource '{name}' of type {kind} is there twice."));
     let items = items.into_iter().map(|item| {
         let ((kind, name), asked) = item?;
         change(resource(kind, &name)?, asked)
     });
-    let results = control::each(call, PATIENCE, items.collect(), command, outcome::each).await;
+    let results = control::each(call, DEFAULT_TIMEOUT, items.collect(), command, outcome::each).await;
     names.into_iter().zip(results).map(|((kind, name), result)| (kind, name, result.err())).collect()
 }
 

@@ -9,7 +9,7 @@ use model::coordinator::consumer::{JOINS, LEAVES, LEAVES_FOR_NOW};
 use model::coordinator::{Beat, Beaten, Code, Group, Who};
 use model::{PartitionIndex, TopicId};
 use node_core::access::{Permit, Read};
-use node_core::groups::{Beating, Denied};
+use node_core::groups::{CoordinatorError, GroupHeartbeat};
 use wire::kafka::messages::consumer_group_heartbeat::{request, response};
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use wire::kafka::{ErrorCode, Str};
@@ -17,7 +17,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::groups::{code, migration};
 use super::uuid;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Members make their ids themselves from this version on.
 const OWN_IDS_FROM: i16 = 1;
@@ -38,23 +38,23 @@ pub(crate) async fn answer(call: Call, request: ConsumerGroupHeartbeatRequest) -
     }
 }
 
-fn refused(group: &Str, denied: &Denied) -> Refusal {
+fn refused(group: &Str, denied: &CoordinatorError) -> KafkaError {
     let words = match denied {
-        Denied::Refused(Code::GroupIdNotFound) => format!("Group {group} is not a consumer group."),
+        CoordinatorError::Refused(Code::GroupIdNotFound) => format!("Group {group} is not a consumer group."),
         _ => denied.to_string(),
     };
-    Refusal::new(code(denied), words)
+    KafkaError::new(code(denied), words)
 }
 
 /// Kafka's rules for which fields a heartbeat must and must not set.
-fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
-    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), KafkaError> {
+    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     let is_empty = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.as_str().is_empty());
     let epoch = request.member_epoch;
     let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
     match () {
         () if call.rooms().image().feature(GROUP_VERSION) < 1 => {
-            Err(Refusal::new(ErrorCode::UnsupportedVersion, "group.version of the cluster is 0"))
+            Err(KafkaError::new(ErrorCode::UnsupportedVersion, "group.version of the cluster is 0"))
         }
         () if request.group_id.is_empty() => refuse("GroupId can't be empty."),
         () if is_empty(&request.instance_id) => refuse("InstanceId can't be empty."),
@@ -67,8 +67,8 @@ fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Ref
     }
 }
 
-fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
-    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), KafkaError> {
+    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     let pattern = request.subscribed_topic_regex.as_ref().is_some_and(|pattern| !pattern.is_empty());
     match () {
         () if request.rebalance_timeout_ms < 0 => refuse("RebalanceTimeoutMs must be provided in first request."),
@@ -82,12 +82,12 @@ fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
     }
 }
 
-fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit<Read, Beating>, Refusal> {
+fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit<Read, GroupHeartbeat>, KafkaError> {
     let assignor = match request.server_assignor.as_ref().map(Str::as_str).filter(|name| !name.is_empty()) {
         None => None,
         Some(name) => Some(Assignor::named(name).ok_or_else(|| {
             let words = format!("ServerAssignor {name} is not supported. Supported assignors: uniform, range.");
-            Refusal::new(ErrorCode::UnsupportedAssignor, words)
+            KafkaError::new(ErrorCode::UnsupportedAssignor, words)
         })?),
     };
     let who = Who {
@@ -113,7 +113,7 @@ fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit
         let names: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
         names.into_iter().collect()
     };
-    let beating = Beating {
+    let beating = GroupHeartbeat {
         beat,
         names: request.subscribed_topic_names.map(names),
         pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),

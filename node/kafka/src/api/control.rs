@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
 
 use crate::Call;
-use crate::errors::{Refusal, Verb};
+use crate::errors::{KafkaError, Verb};
 use crate::view;
 
 /// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest wait that a client may ask for.
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
 /// How often a new partition's leader is looked for.
@@ -29,7 +29,7 @@ type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base:
 pub(super) fn patience(timeout_ms: i32) -> Duration {
     match u64::try_from(timeout_ms) {
         Ok(ms @ 1..) => Duration::from_millis(ms).min(PATIENCE_MAX),
-        _ => PATIENCE,
+        _ => DEFAULT_TIMEOUT,
     }
 }
 
@@ -38,10 +38,10 @@ pub(super) fn patience(timeout_ms: i32) -> Duration {
 pub(super) async fn each<T: Guarded, R>(
     call: &Call,
     patience: Duration,
-    items: Vec<Result<T, Refusal>>,
+    items: Vec<Result<T, KafkaError>>,
     command: impl FnOnce(Vec<T>) -> Command,
     results: Results<R>,
-) -> Vec<Result<R, Refusal>> {
+) -> Vec<Result<R, KafkaError>> {
     let allowed = |item: T| Ok(call.authorize(Run, item)?.into_inner());
     let items = items.into_iter().map(|item| item.and_then(allowed)).collect();
     each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
@@ -50,8 +50,8 @@ pub(super) async fn each<T: Guarded, R>(
 /// Like [`each`], for changes of security.
 pub(super) async fn secure_each(
     call: &Call,
-    changes: Vec<Result<SecurityChange, Refusal>>,
-) -> Vec<Result<(), Refusal>> {
+    changes: Vec<Result<SecurityChange, KafkaError>>,
+) -> Vec<Result<(), KafkaError>> {
     let secure = |changes| async move {
         let secured = call.rooms().cluster.secure(&call.caller, changes).await.map_err(not_secured)?;
         Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect())
@@ -59,19 +59,22 @@ pub(super) async fn secure_each(
     each_by(changes, secure).await
 }
 
-pub(super) fn not_secured(why: NotSecured) -> Refusal {
+pub(super) fn not_secured(why: NotSecured) -> KafkaError {
     match why {
         NotSecured::Refused(error) => refusal(error),
-        NotSecured::Access(why) if why != access::Refusal::Unsure => {
-            Refusal::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
+        NotSecured::Access(why) if why != access::AccessError::Unsure => {
+            KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
         }
-        other => Refusal::new(ErrorCode::RequestTimedOut, other.to_string()),
+        other => KafkaError::new(ErrorCode::RequestTimedOut, other.to_string()),
     }
 }
 
-async fn each_by<T, R, F>(items: Vec<Result<T, Refusal>>, propose: impl FnOnce(Vec<T>) -> F) -> Vec<Result<R, Refusal>>
+async fn each_by<T, R, F>(
+    items: Vec<Result<T, KafkaError>>,
+    propose: impl FnOnce(Vec<T>) -> F,
+) -> Vec<Result<R, KafkaError>>
 where
-    F: Future<Output = Result<Vec<Result<R, Refusal>>, Refusal>>,
+    F: Future<Output = Result<Vec<Result<R, KafkaError>>, KafkaError>>,
 {
     let mut refusals = Vec::with_capacity(items.len());
     let mut proposed = Vec::new();
@@ -101,12 +104,14 @@ async fn propose<R>(
     patience: Duration,
     command: Command,
     results: Results<R>,
-) -> Result<Vec<Result<R, Refusal>>, Refusal> {
+) -> Result<Vec<Result<R, KafkaError>>, KafkaError> {
     let command = call.authorize(Run, command)?;
     call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
     let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
-        Err(_elapsed) => return Err(Refusal::new(ErrorCode::RequestTimedOut, "the controller did not answer in time")),
+        Err(_elapsed) => {
+            return Err(KafkaError::new(ErrorCode::RequestTimedOut, "the controller did not answer in time"));
+        }
     };
     // The client may ask another node next, and some clients cache metadata for minutes.
     call.rooms().cluster.spread(reply.version).await;
@@ -119,7 +124,7 @@ async fn propose<R>(
 pub(super) async fn await_leaders<T>(
     call: &Call,
     deadline: Instant,
-    results: &mut [Result<T, Refusal>],
+    results: &mut [Result<T, KafkaError>],
     name: impl Fn(usize, &T) -> String,
 ) {
     for (place, result) in results.iter_mut().enumerate() {
@@ -127,7 +132,7 @@ pub(super) async fn await_leaders<T>(
         while !is_led(call, &name) {
             if Instant::now() >= deadline {
                 let message = format!("Topic '{name}' has partitions without a leader yet.");
-                *result = Err(Refusal::new(ErrorCode::RequestTimedOut, message));
+                *result = Err(KafkaError::new(ErrorCode::RequestTimedOut, message));
                 break;
             }
             sleep(LEADER_TICK).await;
@@ -142,20 +147,20 @@ fn is_led(call: &Call, name: &str) -> bool {
 }
 
 /// The controller's refusal in Kafka's code.
-pub(super) fn refusal(error: controller::Error) -> Refusal {
+pub(super) fn refusal(error: controller::Error) -> KafkaError {
     let code = ErrorCode::from_i16(error.code.kafka()).unwrap_or(ErrorCode::UnknownServerError);
-    Refusal::new(code, error.message)
+    KafkaError::new(code, error.message)
 }
 
-fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the controller answered another question")
+fn mismatch() -> KafkaError {
+    KafkaError::new(ErrorCode::UnknownServerError, "the controller answered another question")
 }
 
 /// Refuses every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.
 pub(super) fn refuse_twice<K: Ord, T>(
     items: Vec<(K, T)>,
     message: impl Fn(&K) -> String,
-) -> Vec<Result<(K, T), Refusal>> {
+) -> Vec<Result<(K, T), KafkaError>> {
     let mut counts = BTreeMap::new();
     let places: Vec<usize> = items
         .iter()
@@ -171,7 +176,7 @@ pub(super) fn refuse_twice<K: Ord, T>(
     }
     let judge = |(item, place): ((K, T), usize)| match times[place] {
         1 => Ok(item),
-        _ => Err(Refusal::new(ErrorCode::InvalidRequest, message(&item.0))),
+        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, message(&item.0))),
     };
     items.into_iter().zip(places).map(judge).collect()
 }
@@ -187,13 +192,13 @@ mod tests {
         assert_eq!(judged[1], Ok(("b", 2)));
         assert_eq!(judged[3], Ok(("c", 4)));
         for place in [0, 2] {
-            assert_eq!(judged[place], Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate 'a'")));
+            assert_eq!(judged[place], Err(KafkaError::new(ErrorCode::InvalidRequest, "Duplicate 'a'")));
         }
     }
 
     #[test]
     fn patience_is_never_zero_and_never_endless() {
-        assert_eq!([-1, 0].map(patience), [PATIENCE; 2]);
+        assert_eq!([-1, 0].map(patience), [DEFAULT_TIMEOUT; 2]);
         assert_eq!(patience(5000), Duration::from_secs(5));
         assert_eq!(patience(i32::MAX), PATIENCE_MAX);
     }

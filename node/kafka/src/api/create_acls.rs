@@ -6,14 +6,14 @@ use wire::kafka::messages::{CreateAclsRequest, CreateAclsResponse};
 use super::acls::{Fields, check_enabled};
 use super::control;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: CreateAclsRequest) -> CreateAclsResponse {
     let change = |asked| check_enabled(&call).and_then(|()| fields(asked).acl()).map(SecurityChange::AddAcl);
     let changes = request.creations.into_iter().map(change).collect();
 
-    let result = |outcome: Result<(), Refusal>| AclCreationResult {
-        error_code: Refusal::code_of(outcome.as_ref().err()),
+    let result = |outcome: Result<(), KafkaError>| AclCreationResult {
+        error_code: KafkaError::code_of(outcome.as_ref().err()),
         error_message: outcome.err().and_then(|refusal| refusal.text()),
         ..Default::default()
     };

@@ -7,7 +7,7 @@ use wire::kafka::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::control::{self, await_leaders, patience, refuse_twice};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let validate_only = request.validate_only;
@@ -26,15 +26,15 @@ pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> Crea
         let refusal = result.err();
         CreatePartitionsTopicResult {
             name,
-            error_code: Refusal::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(Refusal::text),
+            error_code: KafkaError::code_of(refusal.as_ref()),
+            error_message: refusal.as_ref().and_then(KafkaError::text),
             ..Default::default()
         }
     });
     CreatePartitionsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn more(asked: CreatePartitionsTopic) -> Result<MorePartitions, Refusal> {
+fn more(asked: CreatePartitionsTopic) -> Result<MorePartitions, KafkaError> {
     let assignments = asked.assignments.map(|assignments| {
         assignments.iter().map(|assignment| super::nodes(&assignment.broker_ids)).collect::<Result<_, _>>()
     });

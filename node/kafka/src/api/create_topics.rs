@@ -16,7 +16,7 @@ use super::configs::statics;
 use super::control::{self, await_leaders, patience};
 use super::uuid;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Partitions of one request, as with Kafka: the controller does nothing else while it places them.
 const PARTITIONS_MAX: usize = 10_000;
@@ -31,7 +31,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
-    let refusal = || Refusal::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
+    let refusal = || KafkaError::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
     let new = |asked| if too_many { Err(refusal()) } else { new_topic(asked).and_then(|new| as_stored(intake, new)) };
     let items: Vec<_> = request.topics.iter().map(new).collect();
     let stored = items.iter().map(|item| item.as_ref().map(|new| new.configs.clone()).unwrap_or_default());
@@ -60,10 +60,10 @@ fn configs(asked: &CreatableTopic) -> Configs {
     asked.configs.iter().map(|config| (config.name.as_str().to_owned(), value(&config.value))).collect()
 }
 
-fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
+fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, KafkaError> {
     if let Some(config) = asked.configs.iter().find(|config| config.value.is_none()) {
         let words = format!("Null value not supported for topic configs: {}", config.name);
-        return Err(Refusal::new(ErrorCode::InvalidConfig, words));
+        return Err(KafkaError::new(ErrorCode::InvalidConfig, words));
     }
     Ok(NewTopic {
         name: asked.name.as_str().to_owned(),
@@ -75,20 +75,20 @@ fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
     })
 }
 
-fn as_stored(intake: ConfigIntake, new: NewTopic) -> Result<NewTopic, Refusal> {
+fn as_stored(intake: ConfigIntake, new: NewTopic) -> Result<NewTopic, KafkaError> {
     let topic = ConfigResource::Topic(new.name.clone());
     let entries = new.configs.iter().map(|(key, value)| intake.entry(&topic, key, value).map_err(control::refusal));
     let configs = entries.collect::<Result<_, _>>()?;
     Ok(NewTopic { configs, ..new })
 }
 
-fn assignments(asked: &CreatableTopic) -> Result<BTreeMap<i32, Vec<NodeId>>, Refusal> {
+fn assignments(asked: &CreatableTopic) -> Result<BTreeMap<i32, Vec<NodeId>>, KafkaError> {
     let mut assignments = BTreeMap::new();
     for assignment in &asked.assignments {
         let nodes = super::nodes(&assignment.broker_ids)?;
         if assignments.insert(assignment.partition_index, nodes).is_some() {
             let words = format!("partition {} is assigned twice", assignment.partition_index);
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, words));
+            return Err(KafkaError::new(ErrorCode::InvalidReplicaAssignment, words));
         }
     }
     Ok(assignments)

@@ -10,9 +10,9 @@ use wire::kafka::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use super::acls::{Fields, check_enabled};
 use super::control;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
-type Found = Result<Vec<Arc<Acl>>, Refusal>;
+type Found = Result<Vec<Arc<Acl>>, KafkaError>;
 
 pub(crate) async fn answer(call: Call, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let mut left = current_acls(&call).await;
@@ -27,8 +27,8 @@ pub(crate) async fn answer(call: Call, request: DeleteAclsRequest) -> DeleteAcls
     let removals = found.iter().flatten().flatten().map(|acl| Ok(SecurityChange::RemoveAcl(Acl::clone(acl))));
     let mut outcomes = control::secure_each(&call, removals.collect()).await.into_iter();
     let result = |found: Found| DeleteAclsFilterResult {
-        error_code: Refusal::code_of(found.as_ref().err()),
-        error_message: found.as_ref().err().and_then(Refusal::text),
+        error_code: KafkaError::code_of(found.as_ref().err()),
+        error_message: found.as_ref().err().and_then(KafkaError::text),
         matching_acls: found.iter().flatten().zip(&mut outcomes).map(|(acl, outcome)| matching(acl, outcome)).collect(),
         ..Default::default()
     };
@@ -55,12 +55,12 @@ fn fields(filter: DeleteAclsFilter) -> Fields {
 }
 
 /// An ACL that another request has just removed is gone all the same.
-fn matching(acl: &Acl, outcome: Result<(), Refusal>) -> DeleteAclsMatchingAcl {
+fn matching(acl: &Acl, outcome: Result<(), KafkaError>) -> DeleteAclsMatchingAcl {
     let refusal = outcome.err().filter(|refusal| refusal.code != ErrorCode::ResourceNotFound);
     let fields = Fields::of(acl);
     DeleteAclsMatchingAcl {
-        error_code: Refusal::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(Refusal::text),
+        error_code: KafkaError::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(KafkaError::text),
         resource_type: fields.kind,
         resource_name: fields.name.unwrap_or_default(),
         pattern_type: fields.pattern,

@@ -11,7 +11,7 @@ use wire::kafka::{ErrorCode, Str, Uuid};
 use super::control::{self, patience, refuse_twice};
 use super::{topic, uuid};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Topics may be named by id from this version on.
 const IDS_FROM: i16 = 6;
@@ -52,8 +52,8 @@ fn by_name(name: Str) -> DeleteTopicState {
     DeleteTopicState { name: Some(name), ..Default::default() }
 }
 
-fn reference(asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
-    let refuse = |words: &str| Err(Refusal::new(ErrorCode::InvalidRequest, words));
+fn reference(asked: &DeleteTopicState) -> Result<TopicRef, KafkaError> {
+    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     match &asked.name {
         Some(_) if asked.topic_id != Uuid::ZERO => refuse("You may not specify both topic name and topic id."),
         Some(name) => Ok(TopicRef::Name(name.as_str().to_owned())),
@@ -63,7 +63,7 @@ fn reference(asked: &DeleteTopicState) -> Result<TopicRef, Refusal> {
 }
 
 /// Rules know names, so under rules this node must know the topic that an id stands for.
-fn known(call: &Call, reference: TopicRef) -> Result<TopicRef, Refusal> {
+fn known(call: &Call, reference: TopicRef) -> Result<TopicRef, KafkaError> {
     if let TopicRef::Id(id) = reference
         && call.rooms().access.switches().authorization != Authorization::Open
     {

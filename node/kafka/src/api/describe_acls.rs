@@ -8,7 +8,7 @@ use wire::kafka::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 use super::acls::{Fields, check_enabled};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = Fields {
@@ -30,7 +30,7 @@ pub(crate) async fn answer(call: Call, request: DescribeAclsRequest) -> Describe
     }
 }
 
-fn find(call: &Call, filter: &Fields) -> Result<Vec<DescribeAclsResource>, Refusal> {
+fn find(call: &Call, filter: &Fields) -> Result<Vec<DescribeAclsResource>, KafkaError> {
     check_enabled(call)?;
     call.authorize(Describe, Resource::CLUSTER)?;
     filter.check_filter()?;

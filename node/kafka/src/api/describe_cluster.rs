@@ -7,7 +7,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::node;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 use crate::view::{self, NO_OPERATIONS};
 
 /// Endpoint types: what the client wants addresses of.
@@ -47,13 +47,13 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
     }
 }
 
-fn refusal(endpoint_type: i8) -> Option<Refusal> {
+fn refusal(endpoint_type: i8) -> Option<KafkaError> {
     match endpoint_type {
         BROKERS => None,
         CONTROLLERS => {
             let words = "the request was sent to a broker listener, not a controller";
-            Some(Refusal::new(ErrorCode::MismatchedEndpointType, words))
+            Some(KafkaError::new(ErrorCode::MismatchedEndpointType, words))
         }
-        other => Some(Refusal::new(ErrorCode::UnsupportedEndpointType, format!("unknown endpoint type {other}"))),
+        other => Some(KafkaError::new(ErrorCode::UnsupportedEndpointType, format!("unknown endpoint type {other}"))),
     }
 }

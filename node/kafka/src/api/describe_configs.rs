@@ -12,7 +12,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::configs::{BROKER_LOGGER, resource, statics};
 use super::loggers;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// What the client wants to see of each key.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ fn find<'a>(
     image: &'a Image,
     statics: &Configs,
     asked: &DescribeConfigsResource,
-) -> Result<Vec<Described<'a>>, Refusal> {
+) -> Result<Vec<Described<'a>>, KafkaError> {
     let rooms = call.rooms();
     let this = rooms.node_id();
     match call.authorize(DescribeConfigs, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner() {
@@ -60,21 +60,21 @@ fn find<'a>(
         }
         ConfigResource::Node(id) => {
             let words = format!("Unexpected broker id, expected {this} or empty string, but received {id}");
-            Err(Refusal::new(ErrorCode::InvalidRequest, words))
+            Err(KafkaError::new(ErrorCode::InvalidRequest, words))
         }
     }
 }
 
-fn unknown_topic(name: &str) -> Refusal {
+fn unknown_topic(name: &str) -> KafkaError {
     match model::controller::topics::check_topic_name(name) {
-        Ok(()) => Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist.")),
-        Err(error) => Refusal::new(ErrorCode::InvalidTopic, error.message),
+        Ok(()) => KafkaError::new(ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist.")),
+        Err(error) => KafkaError::new(ErrorCode::InvalidTopic, error.message),
     }
 }
 
 fn result(
     asked: DescribeConfigsResource,
-    found: Result<Vec<DescribeConfigsResourceResult>, Refusal>,
+    found: Result<Vec<DescribeConfigsResourceResult>, KafkaError>,
 ) -> DescribeConfigsResult {
     let mut result = DescribeConfigsResult {
         resource_type: asked.resource_type,

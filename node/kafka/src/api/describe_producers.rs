@@ -6,7 +6,7 @@ use wire::kafka::messages::{DescribeProducersRequest, DescribeProducersResponse}
 
 use super::{NONE, partition_of};
 use crate::Call;
-use crate::errors::{Refusal, Verb};
+use crate::errors::{KafkaError, Verb};
 
 pub(crate) async fn answer(call: Call, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic)).collect();
@@ -19,8 +19,8 @@ fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
         let refusal = producers.as_ref().err();
         PartitionResponse {
             partition_index: *index,
-            error_code: Refusal::code_of(refusal),
-            error_message: refusal.and_then(Refusal::text),
+            error_code: KafkaError::code_of(refusal),
+            error_message: refusal.and_then(KafkaError::text),
             active_producers: producers.unwrap_or_default(),
             ..Default::default()
         }
@@ -29,7 +29,7 @@ fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
     TopicResponse { name: asked.name.clone(), partitions, ..Default::default() }
 }
 
-fn producers(call: &Call, topic: &Str, index: i32) -> Result<Vec<ProducerState>, Refusal> {
+fn producers(call: &Call, topic: &Str, index: i32) -> Result<Vec<ProducerState>, KafkaError> {
     let partition = partition_of(call, Read, topic, index)?;
     let producers = call.rooms().log.producers(*partition).map_err(|error| Verb::Read.refusal(&error))?;
     let state = |producer: model::producer::Producer| ProducerState {

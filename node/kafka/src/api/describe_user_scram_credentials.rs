@@ -8,7 +8,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::scram_mechanism;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(
     call: Call,
@@ -43,14 +43,16 @@ fn result(security: &Security, name: &str, is_asked_once: bool) -> DescribeUserS
     };
     let infos: Vec<_> = Algorithm::ALL.into_iter().filter(|_| is_asked_once).filter_map(info).collect();
     let refusal = match (is_asked_once, infos.is_empty()) {
-        (false, _) => Some(Refusal::new(ErrorCode::DuplicateResource, format!("The user '{name}' is there twice."))),
-        (_, true) => Some(Refusal::new(ErrorCode::ResourceNotFound, format!("The user '{name}' has no credential."))),
+        (false, _) => Some(KafkaError::new(ErrorCode::DuplicateResource, format!("The user '{name}' is there twice."))),
+        (_, true) => {
+            Some(KafkaError::new(ErrorCode::ResourceNotFound, format!("The user '{name}' has no credential.")))
+        }
         _ => None,
     };
     DescribeUserScramCredentialsResult {
         user: Str::from(name.to_owned()),
-        error_code: Refusal::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(Refusal::text),
+        error_code: KafkaError::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(KafkaError::text),
         credential_infos: infos,
         ..Default::default()
     }

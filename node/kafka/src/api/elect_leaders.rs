@@ -5,7 +5,7 @@ use model::controller::Image;
 use model::controller::security::Resource;
 use node_core::access::Alter;
 use node_core::base::PartitionRef;
-use node_core::cluster::{Operating, Unmoved};
+use node_core::cluster::{ClusterAdmin, TransferError};
 use tokio::time::{Instant, timeout_at};
 use wire::kafka::messages::elect_leaders::{PartitionResult, ReplicaElectionResult};
 use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -14,7 +14,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::control::patience;
 use super::groups::spot;
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// The response as a whole has an error from this version on.
 const ERROR_FROM: i16 = 1;
@@ -44,7 +44,7 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
         let found =
             cluster.as_ref().map_err(|code| *code).and_then(|cluster| Ok((cluster, find(&image, &topic, index)?)));
         async move {
-            let late = |_elapsed| Err(Refusal::from(ErrorCode::RequestTimedOut));
+            let late = |_elapsed| Err(KafkaError::from(ErrorCode::RequestTimedOut));
             let elected = match found {
                 Ok((cluster, partition)) => {
                     timeout_at(deadline, elect(call, cluster, election, partition)).await.unwrap_or_else(late)
@@ -57,10 +57,11 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
     let elections: Vec<_> = asked.into_iter().map(elect).collect();
     let elected: Vec<_> = futures::stream::iter(elections).buffered(AT_ONCE).collect().await;
     let mut replica_election_results: Vec<ReplicaElectionResult> = Vec::new();
-    let unneeded = |refusal: &Option<Refusal>| refusal.as_ref().is_some_and(|r| r.code == ErrorCode::ElectionNotNeeded);
+    let unneeded =
+        |refusal: &Option<KafkaError>| refusal.as_ref().is_some_and(|r| r.code == ErrorCode::ElectionNotNeeded);
     for (topic, partition_id, refusal) in elected.into_iter().filter(|(_, _, refusal)| !all || !unneeded(refusal)) {
-        let error_code = Refusal::code_of(refusal.as_ref());
-        let error_message = refusal.as_ref().and_then(Refusal::text);
+        let error_code = KafkaError::code_of(refusal.as_ref());
+        let error_message = refusal.as_ref().and_then(KafkaError::text);
         let result = PartitionResult { partition_id, error_code, error_message, ..Default::default() };
         match replica_election_results.last_mut().filter(|last| last.topic == topic) {
             Some(last) => last.partition_result.push(result),
@@ -87,27 +88,27 @@ fn find(image: &Image, topic: &Str, index: i32) -> Result<PartitionRef, ErrorCod
     Ok(PartitionRef { topic: spot.topic, index: spot.partition })
 }
 
-async fn elect(call: &Call, cluster: &Operating, election: i8, partition: PartitionRef) -> Result<(), Refusal> {
+async fn elect(call: &Call, cluster: &ClusterAdmin, election: i8, partition: PartitionRef) -> Result<(), KafkaError> {
     match election {
         PREFERRED => cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
         UNCLEAN if call.rooms().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Only a majority of the replicas elects a leader; there is no unclean election.";
-            Err(Refusal::new(ErrorCode::EligibleLeadersNotAvailable, words))
+            Err(KafkaError::new(ErrorCode::EligibleLeadersNotAvailable, words))
         }
-        other => Err(Refusal::new(ErrorCode::InvalidRequest, format!("Unknown election type {other}."))),
+        other => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Unknown election type {other}."))),
     }
 }
 
-fn refusal(unmoved: &Unmoved) -> Refusal {
+fn refusal(unmoved: &TransferError) -> KafkaError {
     let code = match unmoved {
-        Unmoved::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-        Unmoved::NotNeeded(_) => ErrorCode::ElectionNotNeeded,
-        Unmoved::Leaderless
-        | Unmoved::Ineligible { .. }
-        | Unmoved::Leader(_)
-        | Unmoved::OtherElected(_)
-        | Unmoved::NoneElected => ErrorCode::PreferredLeaderNotAvailable,
+        TransferError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        TransferError::NotNeeded(_) => ErrorCode::ElectionNotNeeded,
+        TransferError::Leaderless
+        | TransferError::Ineligible { .. }
+        | TransferError::Leader(_)
+        | TransferError::OtherElected(_)
+        | TransferError::NoneElected => ErrorCode::PreferredLeaderNotAvailable,
     };
-    Refusal::new(code, unmoved.to_string())
+    KafkaError::new(code, unmoved.to_string())
 }

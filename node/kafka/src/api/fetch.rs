@@ -9,7 +9,7 @@ use model::NodeId;
 use model::controller::Image;
 use node_core::access::{Permit, Read};
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
-use node_core::listening::Taken;
+use node_core::listening::MemoryPermit;
 use node_core::log::{ReadRequest, ReadResult};
 use tokio::time::{Instant, timeout_at};
 use wire::compression::Compression;
@@ -88,7 +88,7 @@ struct Round {
 }
 
 /// Reads until there is enough to answer or the client's time is over.
-async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round, Taken) {
+async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round, MemoryPermit) {
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let deadline = Instant::now() + wait;
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);

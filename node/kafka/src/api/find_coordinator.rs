@@ -9,7 +9,7 @@ use wire::kafka::{ErrorCode, Str};
 use super::groups::code;
 use super::{NONE, node};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Several keys from this version on.
 const KEYS_FROM: i16 = 4;
@@ -38,9 +38,9 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
         GROUP => coordinator(call, &key).await,
         // Final for every client; see init_producer_id.
         TRANSACTION => {
-            Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, "transactions are not supported yet"))
+            Err(KafkaError::new(ErrorCode::TransactionalIdAuthorizationFailed, "transactions are not supported yet"))
         }
-        _ => Err(Refusal::new(ErrorCode::InvalidRequest, format!("there are no coordinators of type {key_type}"))),
+        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("there are no coordinators of type {key_type}"))),
     };
     match found {
         Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Default::default() },
@@ -55,10 +55,10 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
     }
 }
 
-async fn coordinator(call: &Call, group: &Str) -> Result<(i32, Str, i32), Refusal> {
+async fn coordinator(call: &Call, group: &Str) -> Result<(i32, Str, i32), KafkaError> {
     call.authorize(Describe, Resource::group(group.as_str()))?;
     let found = call.rooms().groups.coordinator(group.as_str()).await;
-    let found = found.map_err(|denied| Refusal::new(code(&denied), denied.to_string()))?;
+    let found = found.map_err(|denied| KafkaError::new(code(&denied), denied.to_string()))?;
     let (host, port, _) = call.endpoint(found).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     Ok((node(found), host.into(), port.into()))
 }

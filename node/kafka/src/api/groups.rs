@@ -5,7 +5,7 @@ use model::controller::security::Resource;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Group, Migration, Who};
 use node_core::access::Describe;
-use node_core::groups::Denied;
+use node_core::groups::CoordinatorError;
 use wire::kafka::subscription::Partitions;
 use wire::kafka::{ErrorCode, Str};
 
@@ -13,17 +13,17 @@ use crate::Call;
 use crate::view::NO_OPERATIONS;
 
 /// The code for a refusal.
-pub(super) fn code(denied: &Denied) -> ErrorCode {
+pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
     match denied {
-        Denied::NotCoordinator => ErrorCode::NotCoordinator,
-        Denied::Loading => ErrorCode::CoordinatorLoadInProgress,
-        Denied::Unavailable => ErrorCode::CoordinatorNotAvailable,
-        Denied::MemberIdRequired(_) => ErrorCode::MemberIdRequired,
-        Denied::BadPattern(_) => ErrorCode::InvalidRegularExpression,
-        Denied::LongGroupId => ErrorCode::InvalidGroupId,
-        Denied::LongMemberId => ErrorCode::InvalidRequest,
-        Denied::Level(_) => ErrorCode::UnsupportedVersion,
-        Denied::Refused(code) => refusal(*code),
+        CoordinatorError::NotCoordinator => ErrorCode::NotCoordinator,
+        CoordinatorError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        CoordinatorError::Unavailable => ErrorCode::CoordinatorNotAvailable,
+        CoordinatorError::MemberIdRequired(_) => ErrorCode::MemberIdRequired,
+        CoordinatorError::BadPattern(_) => ErrorCode::InvalidRegularExpression,
+        CoordinatorError::LongGroupId => ErrorCode::InvalidGroupId,
+        CoordinatorError::LongMemberId => ErrorCode::InvalidRequest,
+        CoordinatorError::Level(_) => ErrorCode::UnsupportedVersion,
+        CoordinatorError::Refused(code) => refusal(*code),
     }
 }
 

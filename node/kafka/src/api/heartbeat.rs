@@ -1,6 +1,6 @@
 //! Heartbeat (12): keeps a classic member's session alive. The response says whether the group is rebalancing.
 use node_core::access::Read;
-use node_core::groups::Denied;
+use node_core::groups::CoordinatorError;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 
@@ -21,7 +21,7 @@ pub(crate) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatRe
 
 /// As in Kafka, a coordinator that still loads the group takes the member for alive: clients (aiokafka, sarama) end
 /// their session over any other answer.
-fn refusal(denied: &Denied) -> ErrorCode {
+fn refusal(denied: &CoordinatorError) -> ErrorCode {
     match code(denied) {
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
         code => code,
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_heartbeat_gets_no_error_while_the_coordinator_loads() {
-        assert_eq!(refusal(&Denied::Loading), ErrorCode::None);
-        assert_eq!(refusal(&Denied::NotCoordinator), ErrorCode::NotCoordinator);
+        assert_eq!(refusal(&CoordinatorError::Loading), ErrorCode::None);
+        assert_eq!(refusal(&CoordinatorError::NotCoordinator), ErrorCode::NotCoordinator);
     }
 }

@@ -12,7 +12,7 @@ use wire::kafka::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConf
 use super::configs::{Asked, BROKER_LOGGER, alter};
 use super::{control, loggers};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
@@ -27,8 +27,8 @@ pub(crate) async fn answer(call: Call, request: IncrementalAlterConfigsRequest) 
         results.insert(place, (BROKER_LOGGER, node, altered.err()));
     }
     let responses = results.into_iter().map(|(resource_type, resource_name, refusal)| AlterConfigsResourceResponse {
-        error_code: Refusal::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(Refusal::text),
+        error_code: KafkaError::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(KafkaError::text),
         resource_type,
         resource_name,
         ..Default::default()
@@ -44,23 +44,23 @@ fn change(
     intake: ConfigIntake,
     resource: ConfigResource,
     asked: &[AlterableConfig],
-) -> Result<IncrementalChange, Refusal> {
+) -> Result<IncrementalChange, KafkaError> {
     let mut ops = ops(asked)?;
     ops.retain(|op| !intake.deletes_nothing(&resource, op));
     let stored = ops.into_iter().map(|op| intake.op(&resource, op).map_err(control::refusal));
     Ok(IncrementalChange { ops: stored.collect::<Result<_, _>>()?, resource })
 }
 
-fn ops(asked: &[AlterableConfig]) -> Result<Vec<ConfigOp>, Refusal> {
+fn ops(asked: &[AlterableConfig]) -> Result<Vec<ConfigOp>, KafkaError> {
     let mut seen = BTreeSet::new();
     if let Some(twice) = asked.iter().find(|config| !seen.insert(config.name.as_str())) {
         let words = format!("Error due to duplicate config keys: {}", twice.name);
-        return Err(Refusal::new(ErrorCode::InvalidRequest, words));
+        return Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     }
     asked.iter().map(op).collect()
 }
 
-fn op(config: &AlterableConfig) -> Result<ConfigOp, Refusal> {
+fn op(config: &AlterableConfig) -> Result<ConfigOp, KafkaError> {
     let key = config.name.as_str().to_owned();
     let kind = match config.config_operation {
         0 => OpKind::Set,
@@ -69,13 +69,13 @@ fn op(config: &AlterableConfig) -> Result<ConfigOp, Refusal> {
         3 => OpKind::Subtract,
         other => {
             let words = format!("Unknown operation type {other} for config {key}");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, words));
+            return Err(KafkaError::new(ErrorCode::InvalidRequest, words));
         }
     };
     let value = config.value.as_ref().map(|value| value.as_str().to_owned());
     if value.is_none() && kind != OpKind::Delete {
         let words = format!("Null value not supported for : {key}");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, words));
+        return Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     }
     Ok(ConfigOp { key, kind, value })
 }

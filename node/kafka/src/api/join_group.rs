@@ -4,7 +4,7 @@ use model::controller::Image;
 use model::coordinator::migration::CONSUMER;
 use model::coordinator::{Embedded, Join, Member, Protocol};
 use node_core::access::Read;
-use node_core::groups::{Denied, Joined, Joining};
+use node_core::groups::{CoordinatorError, JoinRequest, JoinResult};
 use wire::kafka::messages::join_group::JoinGroupResponseMember;
 use wire::kafka::messages::{JoinGroupRequest, JoinGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
@@ -23,7 +23,7 @@ pub(crate) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupRe
     let member = request.member_id.clone();
     let joined = match joining(&call, request).and_then(|joining| call.authorize(Read, joining)) {
         Ok(joining) => call.rooms().groups.join_group(joining).await.map_err(|denied| match &denied {
-            Denied::MemberIdRequired(id) => (code(&denied), Str::from(id.clone())),
+            CoordinatorError::MemberIdRequired(id) => (code(&denied), Str::from(id.clone())),
             _ => (code(&denied), member),
         }),
         Err(code) => Err((code, member)),
@@ -40,7 +40,7 @@ pub(crate) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupRe
     }
 }
 
-fn joining(call: &Call, request: JoinGroupRequest) -> Result<Joining, ErrorCode> {
+fn joining(call: &Call, request: JoinGroupRequest) -> Result<JoinRequest, ErrorCode> {
     let who = who(&request.group_id, &request.member_id, request.group_instance_id.as_ref(), -1)?;
     let image = call.rooms().image();
     let number = |key| image.broker_value(key, Some(call.rooms().node_id())).parse::<i32>().unwrap_or(i32::MAX);
@@ -83,7 +83,7 @@ fn joining(call: &Call, request: JoinGroupRequest) -> Result<Joining, ErrorCode>
         embedded,
         migration: migration(call),
     };
-    Ok(Joining { join, comes_again: call.version >= MEMBER_ID_REQUIRED_FROM })
+    Ok(JoinRequest { join, comes_again: call.version >= MEMBER_ID_REQUIRED_FROM })
 }
 
 /// The consumer's subscription, read from the metadata of its preferred protocol.
@@ -96,7 +96,7 @@ fn embedded(image: &Image, request: &JoinGroupRequest, names: &[String]) -> Opti
     Some(Embedded { topics: names.iter().filter_map(known).collect(), owned: spots(image, owned) })
 }
 
-fn respond(call: &Call, joined: Joined) -> JoinGroupResponse {
+fn respond(call: &Call, joined: JoinResult) -> JoinGroupResponse {
     let member = |(id, instance, metadata): (String, Option<String>, Vec<u8>)| JoinGroupResponseMember {
         member_id: id.into(),
         group_instance_id: instance.map(Str::from),

@@ -1,7 +1,7 @@
 //! ListGroups (16): the groups that this node coordinates, by state (KIP-518) and type (KIP-848) if asked.
 use model::controller::security::Resource;
 use model::coordinator::{CoordinatorMachine, Kind};
-use node_core::groups::Denied;
+use node_core::groups::CoordinatorError;
 use wire::kafka::messages::list_groups::ListedGroup;
 use wire::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
 use wire::kafka::{ErrorCode, Str};
@@ -27,7 +27,7 @@ pub(crate) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroups
             ListGroupsResponse { groups: shards.into_iter().flatten().filter(is_shown).collect(), ..Default::default() }
         }
         // This node has just lost the leadership of a shard. This code makes the client retry.
-        Err(Denied::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),
+        Err(CoordinatorError::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),
         Err(denied) => failed(code(&denied)),
     }
 }

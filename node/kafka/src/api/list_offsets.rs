@@ -2,7 +2,7 @@
 //! Invariant: a special position that is newer than the request's version is refused, never taken for a timestamp.
 use futures::future::join_all;
 use node_core::access::Describe;
-use node_core::log::Position;
+use node_core::log::OffsetSpec;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopic, ListOffsetsTopicResponse,
@@ -68,16 +68,16 @@ async fn find(
 }
 
 /// Special positions are negative timestamps, each since its own version (KIP-79, 734, 405, 1005, 1023).
-fn position(timestamp: i64, version: i16) -> Result<Position, ErrorCode> {
+fn position(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
     let (position, since) = match timestamp {
-        0.. => (Position::Timestamp(timestamp), 0),
-        -1 => (Position::Latest, 0),
-        -2 => (Position::Earliest, 0),
-        -3 => (Position::MaxTimestamp, 7),
-        -4 => (Position::EarliestLocal, 8),
-        -5 => (Position::LatestTiered, 9),
+        0.. => (OffsetSpec::Timestamp(timestamp), 0),
+        -1 => (OffsetSpec::Latest, 0),
+        -2 => (OffsetSpec::Earliest, 0),
+        -3 => (OffsetSpec::MaxTimestamp, 7),
+        -4 => (OffsetSpec::EarliestLocal, 8),
+        -5 => (OffsetSpec::LatestTiered, 9),
         // The first offset still to be uploaded to a remote tier: without tiers there is none either.
-        -6 => (Position::LatestTiered, 11),
+        -6 => (OffsetSpec::LatestTiered, 11),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     if version >= since { Ok(position) } else { Err(ErrorCode::UnsupportedVersion) }
@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn positions_are_gated_by_version() {
-        assert_eq!(position(0, 1), Ok(Position::Timestamp(0)));
-        assert_eq!(position(-1, 1), Ok(Position::Latest));
-        assert_eq!(position(-2, 1), Ok(Position::Earliest));
+        assert_eq!(position(0, 1), Ok(OffsetSpec::Timestamp(0)));
+        assert_eq!(position(-1, 1), Ok(OffsetSpec::Latest));
+        assert_eq!(position(-2, 1), Ok(OffsetSpec::Earliest));
         for (timestamp, since) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11)] {
             assert!(position(timestamp, since).is_ok(), "{timestamp}");
             assert_eq!(position(timestamp, since - 1), Err(ErrorCode::UnsupportedVersion), "{timestamp}");

@@ -9,13 +9,13 @@ use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_configs::DescribeConfigsResourceResult;
 
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 /// Kafka's ConfigSource DYNAMIC_BROKER_LOGGER_CONFIG.
 const SOURCE: i8 = 6;
 
 /// Every logger with its level.
-pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
     call.authorize(DescribeConfigs, Resource::CLUSTER)?;
     check_node(call, node)?;
     let entry = |(logger, level): (&str, LevelFilter)| DescribeConfigsResourceResult {
@@ -28,7 +28,7 @@ pub(super) fn describe(call: &Call, node: &str) -> Result<Vec<DescribeConfigsRes
 }
 
 /// Changes all the levels that `ops` name, or none.
-pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bool) -> Result<(), Refusal> {
+pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bool) -> Result<(), KafkaError> {
     call.authorize(AlterConfigs, Resource::CLUSTER)?;
     call.note_change(["log levels"]);
     check_node(call, node)?;
@@ -37,7 +37,7 @@ pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bo
     for op in ops {
         let Some(logger) = loggers.iter().find(|logger| **logger == op.key) else {
             let words = format!("Logger {:.255} does not exist. The loggers are: {}.", op.key, loggers.join(", "));
-            return Err(Refusal::new(ErrorCode::InvalidConfig, words));
+            return Err(KafkaError::new(ErrorCode::InvalidConfig, words));
         };
         changes.push((*logger, level(op)?));
     }
@@ -50,7 +50,7 @@ pub(super) fn alter(call: &Call, node: &str, ops: &[ConfigOp], validate_only: bo
 }
 
 /// The level that a step sets; none if it deletes the level.
-fn level(op: &ConfigOp) -> Result<Option<LevelFilter>, Refusal> {
+fn level(op: &ConfigOp) -> Result<Option<LevelFilter>, KafkaError> {
     match (op.kind, op.value.as_deref().unwrap_or_default().to_uppercase().as_str()) {
         (OpKind::Delete, _) => Ok(None),
         (OpKind::Set, "FATAL") => Ok(Some(LevelFilter::ERROR)),
@@ -58,18 +58,18 @@ fn level(op: &ConfigOp) -> Result<Option<LevelFilter>, Refusal> {
         (OpKind::Set, other) => {
             let words =
                 format!("The level of {} must be OFF, ERROR, WARN, INFO, DEBUG or TRACE, not {other:.255}.", op.key);
-            Err(Refusal::new(ErrorCode::InvalidConfig, words))
+            Err(KafkaError::new(ErrorCode::InvalidConfig, words))
         }
-        _ => Err(Refusal::new(ErrorCode::InvalidRequest, "A log level can only be set or deleted.")),
+        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, "A log level can only be set or deleted.")),
     }
 }
 
-fn check_node(call: &Call, node: &str) -> Result<(), Refusal> {
+fn check_node(call: &Call, node: &str) -> Result<(), KafkaError> {
     let this = call.rooms().node_id();
     if node.parse() == Ok(this.0) {
         return Ok(());
     }
-    Err(Refusal::new(
+    Err(KafkaError::new(
         ErrorCode::InvalidRequest,
         format!("Ask node '{node:.255}' for its log levels: this is node {this}."),
     ))

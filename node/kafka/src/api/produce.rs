@@ -10,7 +10,7 @@ use model::NodeId;
 use model::controller::{self, Image};
 use node_core::access::{Permit, Write};
 use node_core::base::{Error as BaseError, Leader};
-use node_core::log::{self, Admission, AppendRequest, Appended, ProduceError};
+use node_core::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wire::kafka::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
@@ -22,7 +22,7 @@ use wire::kafka::{ErrorCode, Str, Uuid};
 use super::{endpoints, node, topic};
 use crate::Call;
 use crate::answer::{Answer, Error};
-use crate::errors::{Refusal, Verb};
+use crate::errors::{KafkaError, Verb};
 use crate::refusals::{Failure, Key};
 
 /// From this version on a client may use zstd (KIP-110).
@@ -44,7 +44,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let image = call.rooms().image();
     let refused = refusal_of_all(&request);
     let timeout = patience(acks, request.timeout_ms);
-    let mut admission = Admission::new(call.rooms().clock().wall_ms(), frame_bytes);
+    let mut admission = BatchValidator::new(call.rooms().clock().wall_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
     }
@@ -114,17 +114,17 @@ fn patience(acks: i16, timeout_ms: i32) -> Duration {
 }
 
 /// The refusal of the whole request, if any. The response repeats it for each partition.
-fn refusal_of_all(request: &ProduceRequest) -> Option<Refusal> {
+fn refusal_of_all(request: &ProduceRequest) -> Option<KafkaError> {
     if !(-1..=1).contains(&request.acks) {
-        return Some(Refusal::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
+        return Some(KafkaError::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
     }
     // Final for every client; see init_producer_id.
     let words = "transactions are not supported yet";
-    request.transactional_id.as_ref().map(|_| Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, words))
+    request.transactional_id.as_ref().map(|_| KafkaError::new(ErrorCode::TransactionalIdAuthorizationFailed, words))
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<KafkaError> for Failure {
+    fn from(refusal: KafkaError) -> Self {
         Self::new(refusal, None)
     }
 }
@@ -145,19 +145,19 @@ impl From<ProduceError> for Failure {
             ProduceError::Log(error) => return error.into(),
             ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
             ProduceError::InternalTopic(topic) => {
-                Refusal::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {topic}."))
+                KafkaError::new(ErrorCode::InvalidTopic, format!("Cannot append to internal topic {topic}."))
             }
-            ProduceError::Invalid(invalid) => Refusal::from(invalid),
+            ProduceError::Invalid(invalid) => KafkaError::from(invalid),
         };
         Self::new(refusal, None)
     }
 }
 
-type Outcome = Result<Appended, Failure>;
+type Outcome = Result<AppendResult, Failure>;
 
 type Admitted = Result<AppendRequest, Failure>;
 /// An append on its way.
-type Pending = Result<BoxFuture<'static, Result<Appended, BaseError>>, Failure>;
+type Pending = Result<BoxFuture<'static, Result<AppendResult, BaseError>>, Failure>;
 
 /// One topic of a request, with the state `P` of each partition's append.
 struct Topic<P> {
@@ -209,7 +209,7 @@ fn find<'a>(
     call: &Call,
     image: &'a Image,
     asked: &TopicProduceData,
-) -> Result<Permit<Write, &'a controller::Topic>, Refusal> {
+) -> Result<Permit<Write, &'a controller::Topic>, KafkaError> {
     if call.version >= TOPIC_IDS_FROM && asked.topic_id == Uuid::ZERO {
         return Err(ErrorCode::UnknownTopicId.into());
     }

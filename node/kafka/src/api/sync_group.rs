@@ -5,7 +5,7 @@ use bytes::Bytes;
 use model::controller::Image;
 use model::coordinator::{Part, Share, Sync};
 use node_core::access::Read;
-use node_core::groups::{Denied, Synced};
+use node_core::groups::{CoordinatorError, SyncResult};
 use wire::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
@@ -19,13 +19,13 @@ pub(crate) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupRe
     let synced = match sync(&call, request).and_then(|sync| call.authorize(Read, sync)) {
         Ok(sync) => call.rooms().groups.sync_group(sync).await.map_err(|denied| match denied {
             // The join is lost. Clients do not expect "loading" here; this code makes them rejoin.
-            Denied::Loading => ErrorCode::RebalanceInProgress,
+            CoordinatorError::Loading => ErrorCode::RebalanceInProgress,
             denied => code(&denied),
         }),
         Err(code) => Err(code),
     };
     match synced {
-        Ok(Synced { protocol_type, protocol, share }) => SyncGroupResponse {
+        Ok(SyncResult { protocol_type, protocol, share }) => SyncGroupResponse {
             protocol_type: protocol_type.map(Str::from),
             protocol_name: protocol.map(Str::from),
             assignment: assignment(&call.rooms().image(), share),

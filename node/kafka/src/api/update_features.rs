@@ -7,7 +7,7 @@ use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, patience, refuse_twice};
 use crate::Call;
-use crate::errors::Refusal;
+use crate::errors::KafkaError;
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
@@ -30,28 +30,28 @@ pub(crate) async fn answer(call: Call, request: UpdateFeaturesRequest) -> Update
 }
 
 /// What is asked of one feature. Version 0 has a flag where later ones have a type.
-fn wanted(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, Refusal> {
+fn wanted(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, KafkaError> {
     let may_lower = match (version, update.upgrade_type) {
         (0, _) => update.allow_downgrade,
         (_, UPGRADE) => false,
         (_, SAFE_DOWNGRADE | UNSAFE_DOWNGRADE) => true,
         (_, other) => {
-            return Err(Refusal::new(ErrorCode::InvalidRequest, format!("Unknown upgrade type {other}.")));
+            return Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Unknown upgrade type {other}.")));
         }
     };
     Ok(FeatureUpdate { name: update.feature.as_str().to_owned(), level: update.max_version_level, may_lower })
 }
 
 /// The first refusal fails the whole request, as in Kafka 4. Versions below 2 also have a result for each feature.
-fn response(version: i16, results: Vec<(Str, Option<Refusal>)>) -> UpdateFeaturesResponse {
+fn response(version: i16, results: Vec<(Str, Option<KafkaError>)>) -> UpdateFeaturesResponse {
     let first = results.iter().find_map(|(_, refusal)| refusal.as_ref());
-    let error_code = Refusal::code_of(first);
-    let error_message = first.and_then(Refusal::text);
+    let error_code = KafkaError::code_of(first);
+    let error_message = first.and_then(KafkaError::text);
 
-    let result = |(feature, refusal): (Str, Option<Refusal>)| UpdatableFeatureResult {
+    let result = |(feature, refusal): (Str, Option<KafkaError>)| UpdatableFeatureResult {
         feature,
-        error_code: Refusal::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(Refusal::text),
+        error_code: KafkaError::code_of(refusal.as_ref()),
+        error_message: refusal.as_ref().and_then(KafkaError::text),
         ..Default::default()
     };
     let results = if version < 2 { results.into_iter().map(result).collect() } else { Vec::new() };

@@ -1,10 +1,10 @@
 //! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases.
 use model::controller::security::Operation;
-use model::stream::{CursorView, Delivered, Leases, Refusal, Rules};
+use model::stream::{Delivered, Leases, NamedCursorView, Rules, StreamRefusal};
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
-use node_core::cursors::{Mark, NamedCursor, Span, Start, StreamError};
-use node_core::subjects::Refused;
+use node_core::cursors::{CursorStart, NamedCursor, RangeBound, ReadRange, StreamError};
+use node_core::subjects::SubjectError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::consumer::{AckPolicy, Config, Consumer, Deliver};
 use crate::failure::{Failure, Result};
 use crate::json;
-use crate::stream::{self, Retention, Stream};
+use crate::stream::{self, Retention, StreamConfig};
 
 /// When a cursor that never became a consumer is closed.
 const UNFINISHED_MS: i64 = 10_000;
@@ -40,19 +40,20 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     }
     if !config.push.deliver_subject.is_empty() {
         client.session.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
-            Refused::Forbidden(forbidden) => forbidden.into(),
+            SubjectError::Forbidden(forbidden) => forbidden.into(),
             refused => Failure::new(400, 10112, format!("invalid push consumer deliver subject: {refused}")),
         })?;
     }
 
-    let of_stream = client.session.listening(&cursor.stream).map(|it| Stream::of(&it.rules).config).unwrap_or_default();
+    let of_stream =
+        client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it.rules).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
     let seen = client.session.access().authorize(&client.session.caller, Describe, NamedCursor::clone(&cursor))?;
     let view = match client.cursors().describe_cursor(&seen).await {
-        Err(StreamError::Refused(Refusal::NoCursor)) if action == "update" => {
+        Err(StreamError::Refused(StreamRefusal::NoCursor)) if action == "update" => {
             return Err(Failure::new(400, 10149, "consumer does not exist"));
         }
-        Err(StreamError::Refused(Refusal::NoCursor)) => {
+        Err(StreamError::Refused(StreamRefusal::NoCursor)) => {
             match open(client, &cursor, &config, &of_stream).await {
                 // Workers that start side by side all create their consumer.
                 Ok(()) | Err(Failure { err_code: 10013, .. }) => client.cursors().describe_cursor(&seen).await?,
@@ -62,7 +63,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         view => view?,
     };
 
-    let known = Consumer::of(&view).map_err(|_| StreamError::Refused(Refusal::Exists))?;
+    let known = Consumer::of(&view).map_err(|_| StreamError::Refused(StreamRefusal::Exists))?;
     if known.config == config {
         return describe(client, &cursor, &view);
     }
@@ -72,16 +73,16 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     config.check_update(&known.config)?;
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let rules = rules(client, &cursor, &Consumer { config, ..known }, view.rules)?;
-    client.cursors().replace_rules(&cursor, view.born, rules).await?;
+    client.cursors().replace_rules(&cursor, view.generation, rules).await?;
     if let Some(offset) = again {
-        client.cursors().seek_cursor(&cursor, Start::Offset(offset)).await?;
+        client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
     describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
 }
 
-/// Where a new filter begins, since the leader has sifted ahead by the old one. Order and redrive leave unread messages
+/// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
 /// among the delivered ones.
-fn undelivered_from(view: &CursorView) -> i64 {
+fn undelivered_from(view: &NamedCursorView) -> i64 {
     let oldest = view.oldest.filter(|_| view.rules.ordered_by.is_some() || view.progress.revived > 0);
     view.leases.delivered.next.min(oldest.unwrap_or(i64::MAX))
 }
@@ -102,7 +103,7 @@ async fn check_among_others(
     others.retain(|other| other.name != cursor.name && other.rules.leases.is_some());
 
     let own = config.filter();
-    let competes = |other: &CursorView| {
+    let competes = |other: &NamedCursorView| {
         let theirs = other.rules.leases.as_ref().map_or(&[][..], |leases| &leases.subjects);
         own.is_empty()
             || theirs.is_empty()
@@ -151,7 +152,7 @@ async fn open(
     let consumer = Consumer { config: config.clone(), created_ms: client.shared.clock().wall_ms(), digest: 0 };
     let rules = rules(client, cursor, &consumer, Rules::default())?;
     let offsets = first_offsets(client, cursor, config, stream).await?;
-    let from = Start::Offset(offsets[0]);
+    let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
     if between.is_empty() {
@@ -162,12 +163,12 @@ async fn open(
     let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), ..Leases::default() }));
     client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }).await?;
     client.cursors().skip(cursor, &between).await?;
-    let born = client
+    let generation = client
         .cursors()
         .describe_cursor(&client.session.cursor_for(Describe, cursor.stream.name(), &cursor.name).await?)
         .await?
-        .born;
-    Ok(client.cursors().replace_rules(cursor, born, rules).await?)
+        .generation;
+    Ok(client.cursors().replace_rules(cursor, generation, rules).await?)
 }
 
 /// The ascending offsets with which the consumer begins; it gets everything from the last of them on.
@@ -179,7 +180,9 @@ async fn first_offsets(
 ) -> Result<Vec<i64>> {
     let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
     let offset_of = async |mark| {
-        Result::Ok(client.cursors().read(&stream, Span { confirmed: true, ..Span::tail(mark, 0) }).await?.rest.start)
+        Result::Ok(
+            client.cursors().read(&stream, ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) }).await?.rest.start,
+        )
     };
     let mut patterns = config.filter();
     if patterns.is_empty() {
@@ -191,21 +194,22 @@ async fn first_offsets(
     Ok(match start.deliver_policy {
         Deliver::All => vec![0],
         Deliver::LastPerSubject if of_stream.limits.max_msgs_per_subject == 1 => vec![0],
-        Deliver::New => vec![offset_of(Mark::END).await?],
+        Deliver::New => vec![offset_of(RangeBound::END).await?],
         Deliver::ByStartSequence => vec![i64::try_from(start.opt_start_seq - 1).unwrap_or(i64::MAX)],
-        Deliver::ByStartTime => vec![offset_of(Mark::TimeMs(json::time_ms(&start.opt_start_time)?)).await?],
+        Deliver::ByStartTime => vec![offset_of(RangeBound::TimeMs(json::time_ms(&start.opt_start_time)?)).await?],
         Deliver::LastPerSubject if !is_one_subject => {
-            let end = offset_of(Mark::END).await?;
+            let end = offset_of(RangeBound::END).await?;
             let found = client.session.subjects_in(&stream, &patterns, end).await?;
             let mut offsets: Vec<i64> = found.into_values().map(|found| found.last).chain([end]).collect();
             offsets.sort_unstable();
             offsets
         }
         Deliver::Last | Deliver::LastPerSubject => {
-            let end = offset_of(Mark::END).await?;
+            let end = offset_of(RangeBound::END).await?;
             let mut last = None;
             for pattern in &patterns {
-                let newest = Span { backwards: true, ..Span::tail(Mark::START, 1) }.within(&(last.unwrap_or(0)..end));
+                let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) }
+                    .within(&(last.unwrap_or(0)..end));
                 last = client
                     .cursors()
                     .search(&stream, newest, pattern)
@@ -225,7 +229,7 @@ pub async fn info(client: &Client, stream: &str, name: &str) -> Result<Value> {
     describe(client, &cursor, &client.cursors().describe_cursor(&cursor).await?)
 }
 
-fn describe(client: &Client, cursor: &NamedCursor, view: &CursorView) -> Result<Value> {
+fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Result<Value> {
     let Consumer { config, created_ms, .. } = Consumer::of(view)?;
     let has_acks = config.acks.ack_policy != AckPolicy::None;
     let place = |at: Delivered| json!({"consumer_seq": at.sequence, "stream_seq": at.next});
@@ -263,10 +267,10 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
 }
 
 /// The consumers that the client may see.
-async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, CursorView)>> {
+async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, NamedCursorView)>> {
     let stream = client.session.stream_for(Describe, stream).await?;
     let named = client.cursors().cursors_of(&stream).await?.into_iter().map(|view| (stream.cursor(&view.name), view));
-    let is_shown = |(cursor, view): &(NamedCursor, CursorView)| {
+    let is_shown = |(cursor, view): &(NamedCursor, NamedCursorView)| {
         Consumer::of(view).is_ok() && client.session.access().may(&client.session.caller, Operation::Describe, cursor)
     };
     Ok(named.filter(is_shown).collect())

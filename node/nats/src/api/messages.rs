@@ -2,11 +2,11 @@
 //! too, so a client never reads an old value.
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use model::stream::Unmet;
+use model::stream::UnmetCondition;
 use model::subject;
 use node_core::access::{Delete, Permit, Read};
-use node_core::cursors::{self, Entry, Mark, Span};
-use node_core::subjects::{Inbox, Purge};
+use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
+use node_core::subjects::{PurgeRequest, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use wire::nats::{self, Headers};
@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::failure::{Failure, Result};
 use crate::flow::headers_of;
 use crate::json;
-use crate::stream::{Config, Stream};
+use crate::stream::{Config, StreamConfig};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -37,26 +37,28 @@ impl Request {
     }
 
     /// Where to look, and for which subjects.
-    fn span(&self) -> Result<(Span, &str)> {
+    fn span(&self) -> Result<(ReadRange, &str)> {
         if let Some(field) =
             ["batch", "multi_last"].into_iter().find(|it| self.others.get(*it).is_some_and(json::is_set))
         {
             return Err(Failure::bad_request(format!("the field {field} is not supported")));
         }
-        let from = |mark| Span { confirmed: true, ..Span::tail(mark, 1) };
+        let from = |mark| ReadRange { confirmed: true, ..ReadRange::tail(mark, 1) };
         let next = if self.next_by_subj.is_empty() { subject::REST } else { &self.next_by_subj };
         Ok(match (self.offset(), &*self.last_by_subj, &*self.next_by_subj, &*self.start_time) {
-            (Some(offset), "", "", "") => (Span { to: Mark::Offset(offset + 1), ..from(Mark::Offset(offset)) }, next),
+            (Some(offset), "", "", "") => {
+                (ReadRange { to: RangeBound::Offset(offset + 1), ..from(RangeBound::Offset(offset)) }, next)
+            }
             (None, "", "", "") => return Err(Failure::bad_request("bad request")),
-            (offset, "", _, "") => (from(Mark::Offset(offset.unwrap_or(0))), next),
-            (None, "", _, time) => (from(Mark::TimeMs(json::time_ms(time)?)), next),
-            (None, last, "", "") => (Span { backwards: true, ..from(Mark::START) }, last),
+            (offset, "", _, "") => (from(RangeBound::Offset(offset.unwrap_or(0))), next),
+            (None, "", _, time) => (from(RangeBound::TimeMs(json::time_ms(time)?)), next),
+            (None, last, "", "") => (ReadRange { backwards: true, ..from(RangeBound::START) }, last),
             _ => return Err(Failure::bad_request("bad request")),
         })
     }
 }
 
-async fn find(client: &Client, stream: &Permit<Read, cursors::Stream>, request: &Request) -> Result<Entry> {
+async fn find(client: &Client, stream: &Permit<Read, cursors::StreamHandle>, request: &Request) -> Result<StreamEntry> {
     let (span, pattern) = request.span()?;
     client.cursors().search(stream, span, pattern).await?.entries.into_iter().next().ok_or_else(Failure::no_message)
 }
@@ -77,7 +79,7 @@ pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
 }
 
 /// Answers with the message itself. `names` is the stream's name, and may go on with the subject whose last is wanted.
-pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &Inbox) {
+pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyInbox) {
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
         let stream = client.session.stream_for(Read, name).await?;
@@ -136,7 +138,7 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
     }
 
     client.audit(format_args!("purge of stream {name}"));
-    let purge = Purge {
+    let purge = PurgeRequest {
         before: request.offset(),
         keep: request.keep,
         pattern: Some(request.filter).filter(|it| !it.is_empty()),
@@ -144,7 +146,7 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
     Ok(json!({"success": true, "purged": client.session.purge(&stream, purge).await?}))
 }
 
-fn config_unless_sealed(client: &Client, stream: &cursors::Stream) -> Result<Config> {
-    let config = Stream::of(&client.session.listening(stream)?.rules).config;
-    if config.sealed { Err(Unmet::Sealed.into()) } else { Ok(config) }
+fn config_unless_sealed(client: &Client, stream: &cursors::StreamHandle) -> Result<Config> {
+    let config = StreamConfig::of(&client.session.listening(stream)?.rules).config;
+    if config.sealed { Err(UnmetCondition::Sealed.into()) } else { Ok(config) }
 }

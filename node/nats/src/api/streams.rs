@@ -15,7 +15,7 @@ use super::{DESCRIPTIONS_MAX, Listing, NAMES_MAX, cluster_of};
 use crate::client::Client;
 use crate::failure::{Failure, Result};
 use crate::json;
-use crate::stream::{Config, Stream};
+use crate::stream::{Config, StreamConfig};
 
 /// The streams whose leaders are asked at a time.
 const AT_ONCE: usize = 32;
@@ -34,7 +34,7 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
     if config.sealed {
         return Err(Failure::stream_config("stream configuration for create can not be sealed"));
     }
-    let new = Stream { config, created_ms: Some(client.shared.clock().wall_ms()) };
+    let new = StreamConfig { config, created_ms: Some(client.shared.clock().wall_ms()) };
 
     // Programs create their streams at each start, often side by side.
     let made = match client.session.stream_for(Describe, name).await {
@@ -51,7 +51,7 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
         }
         (Err(failure), _) => return Err(made.err().unwrap_or(failure).into()),
     };
-    if Stream::of(&client.session.listening(&stream)?.rules).config != new.config {
+    if StreamConfig::of(&client.session.listening(&stream)?.rules).config != new.config {
         return Err(Failure::new(400, 10058, "stream name already in use with a different configuration"));
     }
 
@@ -66,12 +66,12 @@ pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value
     let config = Config::read(name, request)?;
     let stream = client.session.stream_for(Describe, name).await?;
     let listening = client.session.listening(&stream)?;
-    let known = Stream::of(&listening.rules);
+    let known = StreamConfig::of(&listening.rules);
     // A restore may have lifted the limit of age.
-    if config != known.config || known.rules()?.keeping.age_ms != listening.rules.keeping.age_ms {
+    if config != known.config || known.rules()?.limits.age_ms != listening.rules.limits.age_ms {
         client.session.access().authorize(&client.session.caller, AlterConfigs, &listening.stream)?;
         config.check_update(&known.config)?;
-        client.session.put_stream(name, Some(&listening), Stream { config, ..known }.rules()?).await?;
+        client.session.put_stream(name, Some(&listening), StreamConfig { config, ..known }.rules()?).await?;
         client.audit(format_args!("update of stream {name}"));
     }
     describe(client, &stream).await
@@ -105,9 +105,11 @@ pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> 
     Ok(answer)
 }
 
-async fn describe(client: &Client, stream: &Permit<Describe, cursors::Stream>) -> Result<Value> {
-    let known =
-        client.session.listening(stream).map_or_else(|_| Stream::foreign(stream.name()), |it| Stream::of(&it.rules));
+async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHandle>) -> Result<Value> {
+    let known = client
+        .session
+        .listening(stream)
+        .map_or_else(|_| StreamConfig::foreign(stream.name()), |it| StreamConfig::of(&it.rules));
     let usage = client.cursors().usage(stream).await?;
     let view = usage.view;
 
@@ -131,7 +133,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, cursors::Stream>) -
 }
 
 /// The streams that a list asks for. A search by subject must not miss a stream that another node has just made.
-async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, cursors::Stream>> {
+async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, cursors::StreamHandle>> {
     let is_asked = |rules: &Arc<SubjectStream>| {
         listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
     };

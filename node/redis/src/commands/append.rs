@@ -4,9 +4,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::config::REDIS_VALUE;
-use model::stream::{Id, IdRefusal, Refusal, WantedId};
+use model::stream::{Id, IdRefusal, StreamRefusal, WantedId};
 use node_core::access::{Delete, Describe, Permit, Write};
-use node_core::cursors::{Keep, Last, NewEntry, Stream, StreamError, Trim};
+use node_core::cursors::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use wire::resp::{Reply, Unknown};
 
 use crate::client::Client;
@@ -17,14 +17,14 @@ use crate::words::{self, Words};
 /// How often an XADD looks for its key, which other clients may delete again and again.
 const LOOKUPS_MAX: usize = 16;
 /// How long the deletion of a stream may take to reach this node's image.
-const NEWS: Duration = Duration::from_secs(1);
+const METADATA_LAG_MAX: Duration = Duration::from_secs(1);
 /// The most blocks that a trim with `~` and without LIMIT takes.
 const BLOCKS_MAX: u64 = 100;
 
 /// The options of XADD and XTRIM that trim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Trimming {
-    keep: Option<Keep>,
+    keep: Option<TrimStrategy>,
     is_approximate: bool,
     limit: Option<u64>,
 }
@@ -49,8 +49,8 @@ impl Trimming {
         }
         self.is_approximate = !words.has("=") && words.has("~");
         self.keep = Some(match is_length {
-            true => Keep::Newest(words.unsigned("The MAXLEN argument must be >= 0.")?),
-            false => Keep::From(words.id()?),
+            true => TrimStrategy::Newest(words.unsigned("The MAXLEN argument must be >= 0.")?),
+            false => TrimStrategy::From(words.id()?),
         });
         Ok(true)
     }
@@ -62,10 +62,10 @@ impl Trimming {
         Ok(())
     }
 
-    fn trim(self, block_entries: u64) -> Option<Trim> {
-        let exact = Trim { keep: self.keep?, as_of: None, block: 1, limit: None };
+    fn trim(self, block_entries: u64) -> Option<TrimRequest> {
+        let exact = TrimRequest { keep: self.keep?, as_of: None, block: 1, limit: None };
         let limit = Some(self.limit.unwrap_or(block_entries.saturating_mul(BLOCKS_MAX))).filter(|limit| *limit > 0);
-        Some(if self.is_approximate { Trim { block: block_entries, limit, ..exact } } else { exact })
+        Some(if self.is_approximate { TrimRequest { block: block_entries, limit, ..exact } } else { exact })
     }
 }
 
@@ -125,10 +125,10 @@ impl<'a> Add<'a> {
     pub fn begin<'c>(
         &self,
         client: &'c Client,
-        stream: &Permit<Write, Stream>,
+        stream: &Permit<Write, StreamHandle>,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
         let trim = match self.trimming.trim(client.shared.block_entries()) {
-            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::err(Refusal::NotOwnTopic)),
+            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::err(StreamRefusal::NotOwnTopic)),
             Some(trim) => Some((client.also(Delete, stream)?, trim)),
             None => None,
         };
@@ -149,7 +149,7 @@ impl<'a> Add<'a> {
             let position = appended.await?;
             if let Some((stream, trim)) = trim {
                 // The entry is stored, so the client must get its id. The next trim makes up for one that fails.
-                let trimmed = client.cursors().trim(&stream, Trim { as_of: Some(position.offset + 1), ..trim });
+                let trimmed = client.cursors().trim(&stream, TrimRequest { as_of: Some(position.offset + 1), ..trim });
                 drop(Box::pin(trimmed).await);
             }
             Ok(id_reply(position.id))
@@ -180,7 +180,7 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
             None if !add.may_create => return Ok(Reply::Null),
             None => client.queues().create_stream(&client.caller(), add.key).await?,
             Some(stream) => match add.begin(client, &stream)?.await {
-                Err(Failure::NoKey) => drop(client.cursors().is_deleted_within(stream.queue(), NEWS).await),
+                Err(Failure::NoKey) => drop(client.cursors().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await),
                 added => return added,
             },
         }
@@ -206,7 +206,7 @@ pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
 pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let key = words.name()?;
-    let mut last = Last { id: words.id()?, added: None, removed: None };
+    let mut last = StreamCounters { id: words.id()?, added: None, removed: None };
     while !words.is_empty() {
         if words.has("ENTRIESADDED") {
             last.added = Some(words.unsigned("entries_added must be positive")?);
@@ -227,7 +227,7 @@ pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         return Err(Failure::err("The entries_added specified in XSETID is smaller than the target stream length"));
     }
     match client.cursors().set_last(&stream, last).await {
-        Err(StreamError::Refused(Refusal::Id(IdRefusal::NotGreater))) => smaller("the target stream top item"),
+        Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater))) => smaller("the target stream top item"),
         set => Ok(set.map(|()| Reply::OK)?),
     }
 }
@@ -242,7 +242,7 @@ mod tests {
         let words = split("k limit 7 NOMKSTREAM maxlen ~ 5 5-* MAXLEN 1");
         let add = Add::parse(Words(&words)).unwrap();
         assert_eq!((add.may_create, add.id, add.fields), (false, WantedId::InMs(5), &words[8..]));
-        let trim = Trim { keep: Keep::Newest(5), as_of: None, block: 100, limit: Some(7) };
+        let trim = TrimRequest { keep: TrimStrategy::Newest(5), as_of: None, block: 100, limit: Some(7) };
         assert_eq!(add.trimming.trim(100), Some(trim));
     }
 

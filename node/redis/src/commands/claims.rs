@@ -1,7 +1,7 @@
 //! The pending entries of a group: XPENDING, XCLAIM and XAUTOCLAIM. Bounded: records are sent page by page.
 use model::stream::{Count, Pending, Position, Terms, When};
 use node_core::access::{Describe, Permit, Read};
-use node_core::cursors::{Claim, Claimable, NamedCursor, PendingQuery, StreamError};
+use node_core::cursors::{ClaimRequest, ClaimTarget, NamedCursor, PendingQuery, StreamError};
 use wire::resp::{Protocol, Reply, shown};
 
 use super::SENT;
@@ -99,12 +99,12 @@ impl<'a> Claimant<'a> {
     }
 
     /// A claim without records does not count as a delivery.
-    fn claim(&self, of: Claimable) -> Claim {
+    fn claim(&self, of: ClaimTarget) -> ClaimRequest {
         let count = match self.terms.count {
             Count::Add if self.wants_only_ids => Count::Keep,
             count => count,
         };
-        Claim { consumer: self.consumer.to_owned(), of, terms: Terms { count, ..self.terms } }
+        ClaimRequest { consumer: self.consumer.to_owned(), of, terms: Terms { count, ..self.terms } }
     }
 
     async fn send(&self, client: &Client, cursor: &Permit<Read, NamedCursor>, claimed: &[Position]) -> Result<()> {
@@ -139,7 +139,7 @@ pub async fn claim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
 
     let cursor = client.group(Read, claimant.key, claimant.group)?;
-    let (claimed, _) = client.cursors().claim(&cursor, claimant.claim(Claimable::Ids(ids))).await?;
+    let (claimed, _) = client.cursors().claim(&cursor, claimant.claim(ClaimTarget::Ids(ids))).await?;
     claimant.send(client, &cursor, &claimed.messages).await?;
     Ok(SENT)
 }
@@ -161,7 +161,7 @@ pub async fn auto_claim(client: &Client, mut words: Words<'_>) -> Result<Reply> 
 
     let cursor = client.group(Read, claimant.key, claimant.group)?;
     let (claimed, next) =
-        client.cursors().claim(&cursor, claimant.claim(Claimable::Scan { from, count, looks })).await?;
+        client.cursors().claim(&cursor, claimant.claim(ClaimTarget::Scan { from, count, looks })).await?;
     client.put(Reply::ArrayOf(3)).await;
     client.put(id_reply(next.unwrap_or_default())).await;
     claimant.send(client, &cursor, &claimed.messages).await?;

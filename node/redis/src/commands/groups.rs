@@ -2,7 +2,7 @@
 use model::controller::security::Resource;
 use model::stream::Id;
 use node_core::access::{Delete, Describe, Permit, Read};
-use node_core::cursors::{NamedCursor, Start};
+use node_core::cursors::{CursorStart, NamedCursor};
 use wire::resp::Reply;
 
 use crate::client::Client;
@@ -37,13 +37,13 @@ impl<'a> Place<'a> {
         Ok(place)
     }
 
-    async fn find(&self, client: &Client) -> Result<(Permit<Read, NamedCursor>, Start)> {
+    async fn find(&self, client: &Client) -> Result<(Permit<Read, NamedCursor>, CursorStart)> {
         let cursor = client.group(Read, self.key, self.group)?;
         let id = match self.after {
             Some(id) => id,
             None => client.cursors().describe(&client.also(Describe, &cursor.stream)?).await?.last,
         };
-        Ok((cursor, Start::After { id, read: self.read }))
+        Ok((cursor, CursorStart::After { id, read: self.read }))
     }
 }
 

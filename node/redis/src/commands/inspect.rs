@@ -1,7 +1,7 @@
 //! XLEN and XINFO. A reply that is made of several calls shows no single moment.
-use model::stream::{CursorView, Id, Pending, StreamView};
+use model::stream::{Id, NamedCursorView, Pending, StreamView};
 use node_core::access::{Describe, Permit, Read};
-use node_core::cursors::{Entry, Mark, NamedCursor, PendingQuery, Span, Stream};
+use node_core::cursors::{NamedCursor, PendingQuery, RangeBound, ReadRange, StreamEntry, StreamHandle};
 use wire::resp::Reply;
 
 use super::claims::rows;
@@ -17,7 +17,7 @@ const FULL_COUNT: usize = 10;
 /// A group that the client may see.
 struct Group {
     cursor: Permit<Describe, NamedCursor>,
-    view: CursorView,
+    view: NamedCursorView,
 }
 
 pub async fn length(client: &Client, mut words: Words<'_>) -> Result<Reply> {
@@ -48,7 +48,7 @@ pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     ];
 
     if is_full {
-        let (entries, rest) = gather(client, &readable, Span::tail(Mark::START, count)).await?;
+        let (entries, rest) = gather(client, &readable, ReadRange::tail(RangeBound::START, count)).await?;
         if rest.count > 0 {
             return Err(too_large());
         }
@@ -66,8 +66,17 @@ pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     Ok(Reply::Map(fields))
 }
 
-async fn outermost(client: &Client, stream: &Permit<Read, Stream>, backwards: bool) -> Result<Option<Entry>> {
-    Ok(client.cursors().read(stream, Span { backwards, ..Span::tail(Mark::START, 1) }).await?.entries.pop())
+async fn outermost(
+    client: &Client,
+    stream: &Permit<Read, StreamHandle>,
+    backwards: bool,
+) -> Result<Option<StreamEntry>> {
+    Ok(client
+        .cursors()
+        .read(stream, ReadRange { backwards, ..ReadRange::tail(RangeBound::START, 1) })
+        .await?
+        .entries
+        .pop())
 }
 
 pub async fn groups(client: &Client, mut words: Words<'_>) -> Result<Reply> {
@@ -99,11 +108,11 @@ pub async fn consumers(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     })))
 }
 
-async fn groups_of(client: &Client, stream: &Permit<Describe, Stream>) -> Result<Vec<Group>> {
+async fn groups_of(client: &Client, stream: &Permit<Describe, StreamHandle>) -> Result<Vec<Group>> {
     let views = client.cursors().cursors_of(stream).await?;
     let caller = client.caller();
-    let offered = |view: CursorView| {
-        Some(Group { cursor: client.access().offer(&caller, Describe, stream.cursor(&view.name))?, view })
+    let offered = |view: NamedCursorView| {
+        Some(Group { cursor: client.access().authorize_quietly(&caller, Describe, stream.cursor(&view.name))?, view })
     };
     Ok(views.into_iter().filter_map(offered).collect())
 }

@@ -2,10 +2,10 @@
 use std::fmt::Write;
 
 use model::controller::security::Operation;
-use model::stream::Refusal;
+use model::stream::StreamRefusal;
 use node_core::access::{Delete, Describe, Permit};
 use node_core::base::Pattern;
-use node_core::cursors::Stream;
+use node_core::cursors::StreamHandle;
 use wire::resp::Reply;
 
 use crate::client::Client;
@@ -27,8 +27,9 @@ pub fn count(client: &Client, mut words: Words<'_>) -> Result<usize> {
 pub fn matching(client: &Client, pattern: &str) -> Result<Vec<String>> {
     let pattern = glob(pattern)?;
     let caller = client.caller();
-    let is_shown =
-        |stream: &Stream| pattern.is_match(stream.name()) && client.access().may(&caller, Operation::Describe, stream);
+    let is_shown = |stream: &StreamHandle| {
+        pattern.is_match(stream.name()) && client.access().may(&caller, Operation::Describe, stream)
+    };
     Ok(client.queues().streams().into_iter().filter(is_shown).map(|stream| stream.name().to_owned()).collect())
 }
 
@@ -57,7 +58,7 @@ pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
     // The keys go together or not at all.
     if streams.iter().any(|stream| !stream.queue().is_own_stream()) {
-        return Err(Failure::err(Refusal::NotOwnTopic));
+        return Err(Failure::err(StreamRefusal::NotOwnTopic));
     }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());
@@ -89,7 +90,7 @@ pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-async fn delete_all(client: &Client, streams: &[Permit<Delete, Stream>]) -> Result<()> {
+async fn delete_all(client: &Client, streams: &[Permit<Delete, StreamHandle>]) -> Result<()> {
     for stream in streams {
         client.queues().delete_stream(stream).await?;
         client.audit(format_args!("DEL {}", stream.name()));

@@ -1,6 +1,6 @@
 //! XRANGE and XREVRANGE. Bounded: a reply beyond `GATHERED_BYTES_MAX` announces its length, and follows page by page.
 use node_core::access::{Permit, Read};
-use node_core::cursors::{Mark, Span, Stream};
+use node_core::cursors::{RangeBound, ReadRange, StreamHandle};
 use wire::resp::Reply;
 
 use super::SENT;
@@ -13,7 +13,11 @@ use crate::words::Words;
 pub const GATHERED_BYTES_MAX: usize = 8 << 20;
 
 /// The first entries of a span, and the span of the others, whose count is 0 if there are none.
-pub async fn gather(client: &Client, stream: &Permit<Read, Stream>, mut span: Span) -> Result<(Entries, Span)> {
+pub async fn gather(
+    client: &Client,
+    stream: &Permit<Read, StreamHandle>,
+    mut span: ReadRange,
+) -> Result<(Entries, ReadRange)> {
     let mut entries = Entries::default();
     while span.count > 0 && entries.bytes.len() < GATHERED_BYTES_MAX {
         let page = client.cursors().read(stream, span).await?;
@@ -22,7 +26,7 @@ pub async fn gather(client: &Client, stream: &Permit<Read, Stream>, mut span: Sp
         client.output.keep(entries.bytes.len() - before)?;
 
         let count = (span.count - page.entries.len()).min(page.left.try_into().unwrap_or(usize::MAX));
-        span = Span { count, ..span.within(&page.rest) };
+        span = ReadRange { count, ..span.within(&page.rest) };
     }
     Ok((entries, span))
 }
@@ -32,7 +36,7 @@ pub fn too_large() -> Failure {
 }
 
 /// Such a log has gaps, so the length of a range is not known ahead.
-fn is_compacted(client: &Client, stream: &Stream) -> bool {
+fn is_compacted(client: &Client, stream: &StreamHandle) -> bool {
     let image = client.shared.image();
     let topic = image.topic_by_id(stream.queue().topic).filter(|_| stream.queue().is_partition());
     topic.is_some_and(|topic| image.compaction(topic, Some(client.shared.node_id())).is_some())
@@ -56,7 +60,7 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
     if count == 0 {
         return Ok(Reply::NullArray);
     }
-    let span = Span { from: Mark::Id(from), to: Mark::after(to), count, backwards, confirmed: true };
+    let span = ReadRange { from: RangeBound::Id(from), to: RangeBound::after(to), count, backwards, confirmed: true };
     let (first, mut rest) = gather(client, &stream, span).await?;
     if rest.count > 0 && is_compacted(client, &stream) {
         return Err(too_large());
@@ -74,7 +78,7 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
         if page.entries.is_empty() {
             return Err(Failure::cut("entries of the range are deleted"));
         }
-        rest = Span { count: rest.count - page.entries.len(), ..rest.within(&page.rest) };
+        rest = ReadRange { count: rest.count - page.entries.len(), ..rest.within(&page.rest) };
         client.put(Reply::Encoded(Entries::of(&page.entries).bytes)).await;
     }
     Ok(SENT)

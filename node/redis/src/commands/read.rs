@@ -8,7 +8,10 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
-use node_core::cursors::{Claim, Claimable, Entry, Mark, NamedCursor, Seen, Span, Stream, Take};
+use node_core::cursors::{
+    ClaimRequest, ClaimTarget, NamedCursor, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle,
+    TakeRequest,
+};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::resp::{Reply, Verb, shown};
 
@@ -206,7 +209,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A take from a stream without a majority would outlast the BLOCK.
-    fn is_down(self, stream: &Stream) -> bool {
+    fn is_down(self, stream: &StreamHandle) -> bool {
         self.is_first && self.until.is_some() && self.client.shared.is_majority_down(stream.group())
     }
 
@@ -268,8 +271,11 @@ impl<'a> Reader<'a> {
         };
 
         let span = match source.begin {
-            Begin::Newest => Span { backwards: true, ..Span::tail(Mark::START, 1) },
-            _ => Span { confirmed: self.until.is_none(), ..Span::tail(Mark::after(after), self.options.count) },
+            Begin::Newest => ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) },
+            _ => ReadRange {
+                confirmed: self.until.is_none(),
+                ..ReadRange::tail(RangeBound::after(after), self.options.count)
+            },
         };
         // A look that is repeated must find the same entries.
         if source.begin == Begin::New {
@@ -291,10 +297,10 @@ impl<'a> Reader<'a> {
             return Ok(Found::Owned(cursor, owned));
         }
 
-        let mut seen = Seen::default();
+        let mut seen = ReadWatermark::default();
         if !self.is_down(&cursor.stream) {
             let Options { count, needs_ack, .. } = self.options;
-            let page = cursors.take(&cursor, Take { consumer: member.consumer.to_owned(), count }).await?;
+            let page = cursors.take(&cursor, TakeRequest { consumer: member.consumer.to_owned(), count }).await?;
             if !needs_ack {
                 cursors.accept(&cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
             }
@@ -308,7 +314,7 @@ impl<'a> Reader<'a> {
         Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait_unread(&cursor, seen).await) })))
     }
 
-    fn keep(self, entries: &[Entry]) -> Result<Found<'a>> {
+    fn keep(self, entries: &[StreamEntry]) -> Result<Found<'a>> {
         let entries = Entries::of(entries);
         self.client.output.keep(entries.bytes.len())?;
         Ok(Found::Entries(entries))
@@ -319,9 +325,9 @@ impl<'a> Reader<'a> {
         let mut owned = Vec::new();
         let mut next = after.next();
         while let Some(from) = next.filter(|_| owned.len() < self.options.count) {
-            let of = Claimable::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
+            let of = ClaimTarget::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
             let claim =
-                Claim { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
+                ClaimRequest { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
             let (claimed, goes_on) = self.client.cursors().claim(cursor, claim).await?;
             next = goes_on.filter(|_| self.client.output.keep(size_of_val(&claimed.messages[..])).is_ok());
             owned.extend(claimed.messages);

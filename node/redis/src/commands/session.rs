@@ -1,6 +1,6 @@
 //! The commands that concern one connection: its version of the protocol, its login and its name.
 use bytes::Bytes;
-use node_core::access::{Known, Refusal};
+use node_core::access::{AccessError, PasswordSource};
 use wire::resp::{Protocol, Reply, Unknown, shown};
 
 use crate::REDIS_VERSION;
@@ -62,9 +62,9 @@ pub async fn auth(client: &Client, words: Words<'_>) -> Result<Reply> {
 }
 
 async fn log_in(client: &Client, user: &[u8], password: &[u8]) -> Result<()> {
-    match client.access().log_in(&client.caller(), user, password, Known::Users).await {
+    match client.access().log_in(&client.caller(), user, password, PasswordSource::Users).await {
         Ok(principal) => client.log_in(principal),
-        Err(unsure @ Refusal::Unsure) => return Err(Failure::Unavailable(unsure.to_string())),
+        Err(unsure @ AccessError::Unsure) => return Err(Failure::Unavailable(unsure.to_string())),
         Err(_) => {
             return Err(Failure::Refused("WRONGPASS invalid username-password pair or user is disabled.".to_owned()));
         }

@@ -3,7 +3,7 @@
 use model::command::{Payload, Tag};
 use model::cursor::{self, CursorCommand, DeadLetterMeta, MessageMeta, Once, ackset};
 use model::named::Named;
-use model::stream::{Command, Condition, Discard, Head, Id, Keeping, KeyEnd, Replaces, WantedId};
+use model::stream::{Command, Condition, Discard, Head, Id, KeyEnd, Replaces, StreamLimits, WantedId};
 use storage::codec;
 
 use super::replay::Log;
@@ -102,43 +102,45 @@ pub(super) fn removal(log: &mut Log<'_>) {
 pub(super) fn limits(log: &mut Log<'_>) {
     let record = with_id(WantedId::Next);
     for discard in [Discard::Old, Discard::New] {
-        log.set_limits(Keeping { messages: Some(3), discard, ..Keeping::default() });
+        log.set_limits(StreamLimits { messages: Some(3), discard, ..StreamLimits::default() });
         log.publish([record; 4]);
-        log.set_limits(Keeping { bytes: Some(120), discard, ..Keeping::default() });
+        log.set_limits(StreamLimits { bytes: Some(120), discard, ..StreamLimits::default() });
         log.publish([record; 2]);
         log.produce(6);
-        log.set_limits(Keeping { bytes: Some(89), discard, ..Keeping::default() });
+        log.set_limits(StreamLimits { bytes: Some(89), discard, ..StreamLimits::default() });
     }
 
     // Apply removes nothing by age, nor by limits of an older version.
-    log.set_limits(Keeping { age_ms: Some(100), window_ms: 100, ..Keeping::default() });
+    log.set_limits(StreamLimits { age_ms: Some(100), window_ms: 100, ..StreamLimits::default() });
     log.now_ms += 1_000;
-    log.commands([Command::Keep(Named(Keeping { version: 2, messages: Some(1), ..Keeping::default() }))]);
+    log.commands([Command::Keep(Named(StreamLimits { version: 2, messages: Some(1), ..StreamLimits::default() }))]);
 
     // The records of a long stream share their blocks of sizes.
     log.produce(1_000);
     log.publish([record; 6]);
-    log.set_limits(Keeping { bytes: Some(130), ..Keeping::default() });
+    log.set_limits(StreamLimits { bytes: Some(130), ..StreamLimits::default() });
 
-    log.set_limits(Keeping { is_sealed: true, ..Keeping::default() });
+    log.set_limits(StreamLimits { is_sealed: true, ..StreamLimits::default() });
     log.publish([record]);
     let next = log.partition().extent().next;
     log.commands([Command::Trim { before: next }, Command::Remove(log.positions(&[next - 1]))]);
 }
 
 pub(super) fn conditions(log: &mut Log<'_>) {
-    log.set_limits(Keeping::default());
+    log.set_limits(StreamLimits::default());
     log.produce(2);
     log.publish([swap(7, 1, 1), swap(7, 1, 2), swap(7, 1, 2)]);
-    log.publish([only_if(Condition { next: Some(3), ..Condition::default() }); 2]);
+    log.publish([only_if(Condition { expected_offset: Some(3), ..Condition::default() }); 2]);
     log.publish([swap(7, 3, 3), swap(8, 0, 4)]);
 
     log.publish([MessageMeta { once: Some(Once { until: log.now_ms + 1_000, key: 5 }), ..put(7) }]);
-    log.publish([6, 5, 5].map(|key| only_if(Condition { once: Some(key), ..Condition::default() })));
+    log.publish(
+        [6, 5, 5].map(|key| only_if(Condition { expected_last_message_id: Some(key), ..Condition::default() })),
+    );
 }
 
 pub(super) fn bucket(log: &mut Log<'_>) {
-    let bucket = Keeping { per_key: Some(2), discard: Discard::New, is_indexed: true, ..Keeping::default() };
+    let bucket = StreamLimits { per_key: Some(2), discard: Discard::New, is_indexed: true, ..StreamLimits::default() };
     log.set_limits(bucket);
     log.publish([7, 8, 7, 7, 8, 7].map(put));
     log.produce(1);
@@ -146,11 +148,11 @@ pub(super) fn bucket(log: &mut Log<'_>) {
     log.publish([roll_up(8, Replaces::Key)]);
 
     // A full bucket takes a record that replaces another.
-    log.set_limits(Keeping { per_key: Some(1), messages: Some(3), bytes: Some(90), ..bucket });
+    log.set_limits(StreamLimits { per_key: Some(1), messages: Some(3), bytes: Some(90), ..bucket });
     log.publish([put(7), put(10)]);
     log.commands([Command::Remove(log.positions(&[8]))]);
 
-    log.set_limits(Keeping { per_key: Some(1), discard: Discard::NewPerKey, ..bucket });
+    log.set_limits(StreamLimits { per_key: Some(1), discard: Discard::NewPerKey, ..bucket });
     log.publish([put(7), roll_up(7, Replaces::Key), swap(8, 0, 0)]);
     log.publish([roll_up(10, Replaces::All)]);
 }

@@ -3,8 +3,8 @@
 use model::cursor::ackset::{self, CursorId, Ranges};
 use model::named::Named;
 use model::stream::{
-    Change, Claim, Command, Count, CursorRef, Id, Keeping, Leases, OrderedBy, Receipt, Rules, Start, Take, Terms,
-    Until, Verdict, When,
+    Change, Claim, Command, Count, CursorRef, Id, LeaseVerdict, Leases, OrderedBy, Receipt, RetentionPolicy, Rules,
+    Start, StreamLimits, Take, Terms, When,
 };
 
 use super::replay::Log;
@@ -43,12 +43,12 @@ fn open(name: &str, token: u64, rules: Rules) -> Command {
     Command::Open { name: name.to_owned(), token, start: BEGINNING, rules: Named(rules) }
 }
 
-fn settle(offsets: &[i64], deliveries: u64, verdict: Verdict) -> Change {
+fn settle(offsets: &[i64], deliveries: u64, verdict: LeaseVerdict) -> Change {
     Change::Settle(offsets.iter().map(|&offset| Receipt { offset, deliveries, verdict }).collect())
 }
 
 fn short_leases() -> Leases {
-    Leases { times_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() }
+    Leases { ack_wait_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() }
 }
 
 fn leased(delivery_limit: u32, leases: Leases) -> Rules {
@@ -137,45 +137,45 @@ pub(super) fn dead_letters(log: &mut Log<'_>) {
 }
 
 pub(super) fn leases(log: &mut Log<'_>) {
-    log.set_limits(Keeping::default());
+    log.set_limits(StreamLimits::default());
     log.produce(10);
     let cursor = log.open("workers", leased(2, short_leases()));
     log.take(cursor, "ann", &[0, 1, 2, 3, 4, 5, 6]);
-    log.change(cursor, [settle(&[1, 1, 9], 1, Verdict::Accept), settle(&[2], 1, Verdict::Reject)]);
+    log.change(cursor, [settle(&[1, 1, 9], 1, LeaseVerdict::Accept), settle(&[2], 1, LeaseVerdict::Reject)]);
 
     log.now_ms += 99;
-    log.change(cursor, [settle(&[3], 1, Verdict::Renew), settle(&[4], 1, Verdict::Release { delay_ms: 2 })]);
+    log.change(cursor, [settle(&[3], 1, LeaseVerdict::Renew), settle(&[4], 1, LeaseVerdict::Release { delay_ms: 2 })]);
     log.take(cursor, "bob", &[0]);
     log.now_ms += 1;
     log.take(cursor, "bob", &[0, 3, 4, 5]);
 
     // Late verdicts on the first delivery.
-    log.change(cursor, [settle(&[0], 1, Verdict::Release { delay_ms: 0 }), settle(&[5], 1, Verdict::Accept)]);
+    log.change(cursor, [settle(&[0], 1, LeaseVerdict::Release { delay_ms: 0 }), settle(&[5], 1, LeaseVerdict::Accept)]);
 
     log.now_ms += 499;
-    log.change(cursor, [settle(&[0], 2, Verdict::Retire)]);
+    log.change(cursor, [settle(&[0], 2, LeaseVerdict::Retire)]);
     log.now_ms += 1;
     log.take(cursor, "bob", &[0]);
     log.commands([Command::Remove(log.positions(&[6]))]);
-    log.change(cursor, [settle(&[0], 2, Verdict::Retire), settle(&[4, 6], 1, Verdict::Retire)]);
+    log.change(cursor, [settle(&[0], 2, LeaseVerdict::Retire), settle(&[4, 6], 1, LeaseVerdict::Retire)]);
 
     let cumulative = Leases { is_cumulative: true, subjects: vec!["orders.>".to_owned()], ..short_leases() };
     log.change(cursor, [Change::Configure(Named(leased(2, cumulative)))]);
     log.change(cursor, [Change::Take(Take { skipped: Ranges::of([(3, 4)]), ..log.plan("bob", &[7, 8, 9]) })]);
-    log.change(cursor, [settle(&[8], 1, Verdict::Accept)]);
+    log.change(cursor, [settle(&[8], 1, LeaseVerdict::Accept)]);
 }
 
 pub(super) fn work_queue(log: &mut Log<'_>) {
-    settle_under(log, Until::Accepted);
+    settle_under(log, RetentionPolicy::WorkQueue);
 }
 
 pub(super) fn interest(log: &mut Log<'_>) {
-    settle_under(log, Until::Unwanted);
+    settle_under(log, RetentionPolicy::Interest);
 }
 
 /// Two cursors end messages in every way, in a stream that removes settled records.
-fn settle_under(log: &mut Log<'_>, until: Until) {
-    log.set_limits(Keeping { until, ..Keeping::default() });
+fn settle_under(log: &mut Log<'_>, retention: RetentionPolicy) {
+    log.set_limits(StreamLimits { retention, ..StreamLimits::default() });
     let workers = log.open("workers", leased(1, short_leases()));
     let viewers = log.open("viewers", Rules::default());
     log.produce(8);
@@ -184,18 +184,18 @@ fn settle_under(log: &mut Log<'_>, until: Until) {
 
     log.change(workers, [Change::Skip(Ranges::of([(1, 2)]))]);
     log.take(workers, "bob", &[0, 2, 3, 4, 5]);
-    log.change(workers, [settle(&[0], 1, Verdict::Accept), settle(&[2], 1, Verdict::Reject)]);
+    log.change(workers, [settle(&[0], 1, LeaseVerdict::Accept), settle(&[2], 1, LeaseVerdict::Reject)]);
     log.now_ms += 100;
-    log.change(workers, [settle(&[3, 4], 1, Verdict::Retire)]);
-    log.change(workers, [settle(&[3], 1, Verdict::Accept)]);
+    log.change(workers, [settle(&[3, 4], 1, LeaseVerdict::Retire)]);
+    log.change(workers, [settle(&[3], 1, LeaseVerdict::Accept)]);
 
     // A dead letter needs its record.
     let rules = Rules { dead_letter_topic: Some("dead".to_owned()), ..leased(1, short_leases()) };
-    log.change(workers, [Change::Configure(Named(rules)), settle(&[5], 1, Verdict::Reject)]);
+    log.change(workers, [Change::Configure(Named(rules)), settle(&[5], 1, LeaseVerdict::Reject)]);
 
     log.change(viewers, [Change::RemoveConsumer("ann".to_owned())]);
     log.change(viewers, [Change::Seek(Start { offset: 7, ..BEGINNING })]);
-    log.set_limits(Keeping { until: Until::Unwanted, ..Keeping::default() });
+    log.set_limits(StreamLimits { retention: RetentionPolicy::Interest, ..StreamLimits::default() });
     log.change(workers, [Change::Close]);
     log.change(viewers, [Change::Close]);
     log.produce(1);
@@ -212,7 +212,7 @@ pub(super) fn cursor_count(log: &mut Log<'_>) {
 
 /// Large rules nearly fill a cursor. The first refused take then shows how apply counts memory.
 pub(super) fn cursor_memory(log: &mut Log<'_>) {
-    let with_times = |count: usize| leased(2, Leases { times_ms: vec![1; count], ..short_leases() });
+    let with_times = |count: usize| leased(2, Leases { ack_wait_ms: vec![1; count], ..short_leases() });
     log.produce(1_000);
     let cursor = log.open("first", with_times(825_000));
     let takes: Vec<Take> =
@@ -222,7 +222,7 @@ pub(super) fn cursor_memory(log: &mut Log<'_>) {
     // A full cursor still hands out due messages, and takes acknowledgements.
     log.now_ms += 1;
     log.take(cursor, "ann", &[0, 999]);
-    log.change(cursor, [settle(&[0, 1, 2], 1, Verdict::Accept)]);
+    log.change(cursor, [settle(&[0, 1, 2], 1, LeaseVerdict::Accept)]);
 
     log.open("second", with_times(825_000));
     log.commands((0..200).map(|number| open(&format!("c{number}"), 1, Rules::default())));

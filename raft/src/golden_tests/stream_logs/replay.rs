@@ -9,7 +9,7 @@ use model::cursor::MessageMeta;
 use model::named::Named;
 use model::partition::PartitionMachine;
 use model::record::{sample_batch, sample_facts};
-use model::stream::{Batch, Command, Id, Keeping, Position};
+use model::stream::{Batch, Command, Id, Position, StreamLimits};
 use model::{Out, Reply, Write};
 use storage::codec;
 
@@ -110,8 +110,8 @@ impl Log<'_> {
     }
 
     /// Gives the stream limits that are newer than all earlier ones.
-    pub(super) fn set_limits(&mut self, limits: Keeping) {
-        self.commands([Command::Keep(Named(Keeping { version: self.index, ..limits }))]);
+    pub(super) fn set_limits(&mut self, limits: StreamLimits) {
+        self.commands([Command::Keep(Named(StreamLimits { version: self.index, ..limits }))]);
     }
 
     /// Appends one batch without metadata, as a Kafka producer does.

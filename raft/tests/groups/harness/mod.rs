@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use model::command::Payload;
 use model::{GroupId, NodeId, ReplicaId};
 use raft::{
-    ClusterView, Frame, Group, Groups, Kind, Lane, Neighbour, Options, ProposeError, Proposed, Terms, Transport,
+    ClusterView, Frame, Group, Kind, Lane, Neighbour, Options, ProposeError, Proposed, RaftGroups, Terms, Transport,
     TransportError,
 };
 use storage::engine::sim::SimDisk;
@@ -49,7 +49,7 @@ pub fn payload(text: &str) -> Payload {
 /// The live nodes and the cut links.
 #[derive(Default)]
 pub struct Wires {
-    homes: BTreeMap<NodeId, (u64, Groups)>,
+    homes: BTreeMap<NodeId, (u64, RaftGroups)>,
     cut: BTreeSet<(NodeId, NodeId)>,
     /// The answers from the first node to the second wait, as in the socket of a paused process.
     pub held: BTreeSet<(NodeId, NodeId)>,
@@ -75,7 +75,7 @@ struct Link {
     incarnation: u64,
 }
 
-fn open(net: &Net, from: NodeId, to: NodeId) -> Option<Groups> {
+fn open(net: &Net, from: NodeId, to: NodeId) -> Option<RaftGroups> {
     let wires = net.lock().unwrap();
     if wires.cut.contains(&(from, to)) {
         return None;
@@ -140,7 +140,7 @@ async fn carry(net: Net, from: NodeId, to: NodeId, mut parcels: mpsc::UnboundedR
 pub struct Cluster {
     pub net: Net,
     pub disks: BTreeMap<u32, SimDisk>,
-    pub nodes: BTreeMap<u32, Groups>,
+    pub nodes: BTreeMap<u32, RaftGroups>,
     pub kind: Kind,
     pub options: Options,
     /// The terms that cleanly stopped nodes may resume.
@@ -186,7 +186,7 @@ impl Cluster {
         let link = Link { net: self.net.clone(), node: NodeId(node), incarnation };
         let resumes = self.left.remove(&node);
         let options = Options { quiesce_after: Some(QUIESCE_AFTER), resumes, ..self.options.clone() };
-        let groups = Groups::new(options, writer, reader, Arc::new(link));
+        let groups = RaftGroups::new(options, writer, reader, Arc::new(link));
         self.net.lock().unwrap().homes.insert(NodeId(node), (incarnation, groups.clone()));
         self.nodes.insert(node, groups);
     }
@@ -251,7 +251,7 @@ impl Cluster {
         let wires = self.net.lock().unwrap();
         let hears = |to, from| !wires.cut.contains(&(from, to)) && wires.homes.contains_key(&from);
         let others = wires.homes.iter().filter(|(other, _)| other.0 != node && hears(NodeId(node), **other));
-        let neighbour = |(other, (boot, groups)): (&NodeId, &(u64, Groups))| {
+        let neighbour = |(other, (boot, groups)): (&NodeId, &(u64, RaftGroups))| {
             let led = groups.get(GROUP).map(|group| group.status_now()).filter(|status| status.is_leader);
             let leads = Arc::new(led.map(|status| (GROUP, status.term)).into_iter().collect());
             (*other, Neighbour { boot: *boot, hears_us: hears(*other, NodeId(node)), leads })

@@ -20,7 +20,7 @@ use crate::management::definitions::is_predeclared;
 use crate::management::fields::{Fields, QUEUE_TYPE, invalid};
 use crate::management::permissions::{self, Of};
 use crate::management::request::read_within;
-use crate::management::{Refusal, absent, users};
+use crate::management::{ApiError, absent, users};
 
 /// The most rows and keys of a document. A cluster holds fewer.
 const ROWS_MAX: usize = 200_000;
@@ -81,11 +81,11 @@ pub struct Document {
 
 impl Document {
     /// `target` is the virtual host in the request's path.
-    pub fn read(body: &[u8], target: Option<String>) -> Result<Self, Refusal> {
+    pub fn read(body: &[u8], target: Option<String>) -> Result<Self, ApiError> {
         let Keys(keys) = read_within(uploaded_file(body).unwrap_or(body), json::DEFINITIONS_BYTES_MAX)?;
         let rows = keys.values().filter_map(Value::as_array).flatten();
         if keys.len() + rows.clone().count() > ROWS_MAX {
-            return Err(Refusal::bad_request(format!("The document has over {ROWS_MAX} rows: send them in parts.")));
+            return Err(ApiError::bad_request(format!("The document has over {ROWS_MAX} rows: send them in parts.")));
         }
 
         let named: BTreeSet<&str> = rows.filter_map(|row| row["vhost"].as_str()).collect();
@@ -96,7 +96,7 @@ impl Document {
         let vhost = target.clone().or(origin.clone()).unwrap_or_else(|| DEFAULT_VHOST.to_owned());
         // Each row gets a copy of this name.
         if vhost.len() > NAME_BYTES_MAX {
-            return Err(Refusal::bad_request(format!("The name of a virtual host may have {NAME_BYTES_MAX} bytes.")));
+            return Err(ApiError::bad_request(format!("The name of a virtual host may have {NAME_BYTES_MAX} bytes.")));
         }
         let mut document = Self { vhost: vhost.clone(), is_moved, ..Self::default() };
 

@@ -8,7 +8,7 @@ use super::printer::Printer;
 use crate::client::{Backoff, Client, Error, Fetched, Offsets, Position};
 
 const WAIT: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Reader<'a> {
     pub client: &'a Client,
@@ -42,7 +42,7 @@ impl Reader<'_> {
         if self.positions.is_empty() {
             tokio::time::sleep(WAIT).await;
         }
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(RETRY_TIMEOUT);
         while let Err(error) = self.round().await {
             let error = error.downcast::<Error>()?;
             if !error.is_retriable() {

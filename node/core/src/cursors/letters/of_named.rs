@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::{Outbox, PAUSES};
+use super::{BACKOFF, Outbox};
 use crate::base::message::record;
 use crate::cursors::{CURSOR, Cursors, Handle, PublishOptions};
 
@@ -107,7 +107,7 @@ impl Handle {
 impl Cursors {
     /// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
     pub(in crate::cursors) async fn send_named_letters(self, handle: Arc<Handle>) {
-        let mut pauses = PAUSES;
+        let mut pauses = BACKOFF;
         loop {
             let sources = handle.with_letters();
             if sources.is_empty() {

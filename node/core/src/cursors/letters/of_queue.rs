@@ -8,7 +8,7 @@ use model::cursor::ackset::{AckSet, CursorId};
 use model::limits::DEAD_TARGETS_MAX;
 use tokio::time::sleep;
 
-use super::{Outbox, PAUSES};
+use super::{BACKOFF, Outbox};
 use crate::access::Permit;
 use crate::base::message::{Content, Death};
 use crate::cursors::{CURSOR, Cursors, Handle, Message, PublishError, PublishOptions, Topology};
@@ -77,7 +77,7 @@ impl OfQueue<'_> {
         let sent = targets.iter().map(async |target| {
             let publish = || self.cursors.publish_to(Permit::node(target.clone()), message.clone());
             while publish().await.is_err_and(|error| error != PublishError::NotFound) {
-                sleep(PAUSES.longest()).await;
+                sleep(BACKOFF.longest()).await;
             }
         });
         join_all(sent).await;

@@ -1,6 +1,6 @@
 //! The gateway's side of streams: appending, reading, waiting and trimming, through any node. `cursor` has the
 //! named cursors, and `leases` what those with leases add.
-//! Invariant: a call is repeated, with later leaders too, until one answers or `PATIENCE` is over.
+//! Invariant: a call is repeated, with later leaders too, until one answers or `LEADER_TIMEOUT` is over.
 mod cursor;
 mod leases;
 pub(in crate::cursors) mod lines;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::level::{Level, LevelTooLow};
-use model::stream::{Id, Position, Refusal, RulesError, StreamView, Usage, WantedId};
+use model::stream::{Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
@@ -20,13 +20,14 @@ use wire::kafka::batch::BatchBuilder;
 use crate::access::{Delete, Describe, Forbidden, Permit, Read, Write};
 use crate::base::message::marked;
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::queue::gateway::{NEWS, PATIENCE, PAUSES};
+use crate::cursors::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX};
 use crate::cursors::{
-    Cursors, Entry, Last, Message, NamedCursor, NotPulled, Page, PublishError, PublishOptions, Seen, Span, Stream, Trim,
+    Cursors, Message, NamedCursor, Page, PublishError, PublishOptions, PullError, ReadRange, ReadWatermark,
+    StreamCounters, StreamEntry, StreamHandle, TrimRequest,
 };
 use crate::log::InvalidBatch;
 use crate::peer::queues::{Request, Response};
-use crate::peer::streams::{Call, Outcome, Unserved};
+use crate::peer::streams::{Call, CallError, Outcome};
 
 /// How long one leader has for a call, before the gateway looks for the leader again.
 const ATTEMPT: Duration = Duration::from_secs(4);
@@ -39,7 +40,7 @@ pub enum StreamError {
     Deleted,
     /// Nothing has changed.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] StreamRefusal),
     #[error(transparent)]
     Level(#[from] LevelTooLow),
     #[error(transparent)]
@@ -50,7 +51,7 @@ pub enum StreamError {
     #[error(transparent)]
     Invalid(#[from] InvalidBatch),
     #[error(transparent)]
-    NotPulled(#[from] NotPulled),
+    NotPulled(#[from] PullError),
     /// A limit of the queue or of the node refuses; nothing has changed.
     #[error("{0}")]
     Limit(String),
@@ -74,7 +75,7 @@ impl Cursors {
     /// Dropping the future takes nothing back.
     pub fn append(
         &self,
-        stream: &Permit<Write, Stream>,
+        stream: &Permit<Write, StreamHandle>,
         entry: &NewEntry<'_>,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
         self.image.borrow().require(Level::V4)?;
@@ -95,7 +96,7 @@ impl Cursors {
                 Ok(Some(position)) => Ok(position),
                 Ok(None) => Err(StreamError::Unavailable("the record is stored, but its id is not known".to_owned())),
                 Err(PublishError::NotFound) => Err(StreamError::Deleted),
-                Err(PublishError::Id(refusal)) => Err(Refusal::Id(refusal).into()),
+                Err(PublishError::Id(refusal)) => Err(StreamRefusal::Id(refusal).into()),
                 Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
                 Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
             }
@@ -103,7 +104,7 @@ impl Cursors {
     }
 
     /// A leader's refusal for lack of space looks like an unknown outcome, so the gateway refuses first.
-    fn check_disks(&self, stream: &Stream) -> Result<(), StreamError> {
+    fn check_disks(&self, stream: &StreamHandle) -> Result<(), StreamError> {
         let alarms = self.disk_alarms();
         let are_most = alarms.len() * 2 > self.image.borrow().nodes.len();
         let stops = |node: &&NodeId| are_most || self.router.leader(stream.group()).node == Some(**node);
@@ -116,14 +117,14 @@ impl Cursors {
         }
     }
 
-    pub async fn describe(&self, stream: &Permit<Describe, Stream>) -> Result<StreamView, StreamError> {
+    pub async fn describe(&self, stream: &Permit<Describe, StreamHandle>) -> Result<StreamView, StreamError> {
         match self.call(stream, Call::Describe).await?.0 {
             Outcome::Stream(view) => Ok(view),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub async fn usage(&self, stream: &Permit<Describe, Stream>) -> Result<Usage, StreamError> {
+    pub async fn usage(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Usage, StreamError> {
         match self.call(stream, Call::Usage).await?.0 {
             Outcome::Usage(usage) => Ok(usage.0),
             other => Err(unexpected(&other)),
@@ -134,8 +135,8 @@ impl Cursors {
     /// be longer than the span's count.
     pub async fn search(
         &self,
-        stream: &Permit<Read, Stream>,
-        mut span: Span,
+        stream: &Permit<Read, StreamHandle>,
+        mut span: ReadRange,
         pattern: &str,
     ) -> Result<Page, StreamError> {
         loop {
@@ -143,12 +144,12 @@ impl Cursors {
             if !page.entries.is_empty() || page.left == 0 {
                 return Ok(page.cut(usize::MAX, span.backwards));
             }
-            span = Span { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
+            span = ReadRange { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
         }
     }
 
     /// One page of a span. It is empty only if the span has no record.
-    pub async fn read(&self, stream: &Permit<Read, Stream>, mut span: Span) -> Result<Page, StreamError> {
+    pub async fn read(&self, stream: &Permit<Read, StreamHandle>, mut span: ReadRange) -> Result<Page, StreamError> {
         let count = span.count;
         loop {
             let page = self.page(stream, Call::Read(span)).await?;
@@ -156,7 +157,7 @@ impl Cursors {
                 return Ok(page.cut(count, span.backwards));
             }
             // Compaction has left a gap, which may be wide.
-            span = Span { count: PAGE_MAX, ..span.within(&page.rest) };
+            span = ReadRange { count: PAGE_MAX, ..span.within(&page.rest) };
         }
     }
 
@@ -165,7 +166,7 @@ impl Cursors {
         &self,
         cursor: &Permit<Read, NamedCursor>,
         wanted: &[Position],
-    ) -> Result<Vec<Option<Entry>>, StreamError> {
+    ) -> Result<Vec<Option<StreamEntry>>, StreamError> {
         let ascending = wanted.chunk_by(|a, b| a.offset < b.offset).next().unwrap_or_default();
         let offsets: Vec<i64> = ascending.iter().take(PAGE_MAX).map(|position| position.offset).collect();
         let page = self.page(&cursor.stream, Call::Fetch(offsets.clone())).await?;
@@ -176,11 +177,11 @@ impl Cursors {
     }
 
     /// Waits until the log has grown since a read has seen it, through any elections. Writes nothing; cancel safe.
-    pub async fn wait(&self, stream: &Permit<Read, Stream>, seen: Seen) -> Result<(), StreamError> {
+    pub async fn wait(&self, stream: &Permit<Read, StreamHandle>, seen: ReadWatermark) -> Result<(), StreamError> {
         self.wait_for(stream, Call::Wait { cursor: None, seen }).await
     }
 
-    async fn wait_for(&self, stream: &Stream, call: Call) -> Result<(), StreamError> {
+    async fn wait_for(&self, stream: &StreamHandle, call: Call) -> Result<(), StreamError> {
         loop {
             match self.call(stream, call.clone()).await {
                 Ok((Outcome::Woken(false), _)) | Err(StreamError::Unavailable(_)) => {}
@@ -190,12 +191,12 @@ impl Cursors {
     }
 
     /// Deletes the oldest records, whatever cursors have read, and returns their number.
-    pub async fn trim(&self, stream: &Permit<Delete, Stream>, trim: Trim) -> Result<u64, StreamError> {
+    pub async fn trim(&self, stream: &Permit<Delete, StreamHandle>, trim: TrimRequest) -> Result<u64, StreamError> {
         self.change(stream, Call::Trim(trim)).await
     }
 
     /// Removes single records, and returns how many there were. Kafka's clients see them until the log start passes.
-    pub async fn remove(&self, stream: &Permit<Delete, Stream>, ids: &[Id]) -> Result<u64, StreamError> {
+    pub async fn remove(&self, stream: &Permit<Delete, StreamHandle>, ids: &[Id]) -> Result<u64, StreamError> {
         let mut removed = 0;
         for some in ids.chunks(LOOKUPS_MAX) {
             removed += self.change(stream, Call::Remove(some.to_vec())).await?;
@@ -204,15 +205,23 @@ impl Cursors {
     }
 
     /// As [`Self::remove`], for up to a page of records that were read.
-    pub async fn erase(&self, stream: &Permit<Delete, Stream>, records: Vec<Position>) -> Result<u64, StreamError> {
+    pub async fn erase(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        records: Vec<Position>,
+    ) -> Result<u64, StreamError> {
         self.change(stream, Call::Erase(records)).await
     }
 
-    pub async fn set_last(&self, stream: &Permit<Write, Stream>, last: Last) -> Result<(), StreamError> {
+    pub async fn set_last(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        last: StreamCounters,
+    ) -> Result<(), StreamError> {
         self.change(stream, Call::SetLast(last)).await.map(drop)
     }
 
-    async fn page(&self, stream: &Stream, call: Call) -> Result<Page, StreamError> {
+    async fn page(&self, stream: &StreamHandle, call: Call) -> Result<Page, StreamError> {
         match self.call(stream, call).await? {
             (Outcome::Page(packed), parts) => Ok(Page::unpack(packed, &parts)),
             (other, _) => Err(unexpected(&other)),
@@ -220,31 +229,31 @@ impl Cursors {
     }
 
     /// If the call had to be repeated, the count may leave out what the first attempt changed.
-    async fn change(&self, stream: &Stream, call: Call) -> Result<u64, StreamError> {
+    async fn change(&self, stream: &StreamHandle, call: Call) -> Result<u64, StreamError> {
         match self.call(stream, call).await?.0 {
             Outcome::Changed(count) => Ok(count),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn call(&self, stream: &Stream, call: Call) -> Result<(Outcome, Vec<Bytes>), StreamError> {
+    async fn call(&self, stream: &StreamHandle, call: Call) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         self.image.borrow().require(Level::V4)?;
         if call.has_long_name() {
-            return Err(Refusal::LongName.into());
+            return Err(StreamRefusal::LongName.into());
         }
 
-        let until = Instant::now() + PATIENCE;
-        let mut pauses = PAUSES;
+        let until = Instant::now() + LEADER_TIMEOUT;
+        let mut pauses = BACKOFF;
         while Instant::now() < until {
             if let Some(leader) = self.router.leader(stream.group()).node {
                 let answer = self.send_request(leader, stream.group(), Request::Stream(call.clone()), Vec::new());
                 match timeout(ATTEMPT, answer).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
-                        Unserved::Again => {}
-                        Unserved::Refused(refusal) => return Err(refusal.into()),
-                        Unserved::NotPulled(why) => return Err(why.into()),
-                        Unserved::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
+                        CallError::Retry => {}
+                        CallError::Refused(refusal) => return Err(refusal.into()),
+                        CallError::NotPulled(why) => return Err(why.into()),
+                        CallError::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
                     },
                     _ => {}
                 }
@@ -255,9 +264,9 @@ impl Cursors {
             sleep(pauses.take()).await;
         }
 
-        match self.is_deleted_within(stream.queue(), NEWS).await {
+        match self.is_deleted_within(stream.queue(), METADATA_LAG_MAX).await {
             true => Err(StreamError::Deleted),
-            false => Err(StreamError::Unavailable(format!("it has had no leader for {} s", PATIENCE.as_secs()))),
+            false => Err(StreamError::Unavailable(format!("it has had no leader for {} s", LEADER_TIMEOUT.as_secs()))),
         }
     }
 }

@@ -2,13 +2,13 @@
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::leader::cache::Recall;
+use super::leader::cache::LeaderCache;
 use super::leader::jobs::Turns;
 
 #[derive(Default)]
 pub(in crate::cursors) struct NamedHandle {
     pub turns: Turns,
-    cache: Mutex<Recall>,
+    cache: Mutex<LeaderCache>,
     /// Notified when a named cursor may have dead letters to send.
     pub has_letters: Notify,
     /// Notified when the log's need for maintenance may have changed.
@@ -16,7 +16,7 @@ pub(in crate::cursors) struct NamedHandle {
 }
 
 impl NamedHandle {
-    pub fn cache(&self) -> MutexGuard<'_, Recall> {
+    pub fn cache(&self) -> MutexGuard<'_, LeaderCache> {
         self.cache.lock()
     }
 }

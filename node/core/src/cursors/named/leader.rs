@@ -16,26 +16,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
-use model::stream::{Command, Head, IdRefusal, Refusal, Reply, Rules, Usage};
+use model::stream::{Command, Head, IdRefusal, Reply, Rules, StreamRefusal, Usage};
 use tokio::time::timeout;
 
-use crate::cursors::{Cursors, Handle, Keep, Last, Mark, Page, Seen, Span, Start, Trim};
-use crate::peer::streams::{Call, Outcome, Unserved};
+use crate::cursors::{
+    CursorStart, Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark, StreamCounters, TrimRequest, TrimStrategy,
+};
+use crate::peer::streams::{Call, CallError, Outcome};
 use crate::seams::Clock;
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
 const WAIT: Duration = Duration::from_secs(2);
 
-type Result<T> = std::result::Result<T, Unserved>;
+type Result<T> = std::result::Result<T, CallError>;
 
 impl Handle {
     fn machine<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
-        self.local.raft().partition(read).ok_or(Unserved::Again)
+        self.local.raft().partition(read).ok_or(CallError::Retry)
     }
 
     /// A deposed leader may be behind, so what it knows must not end a client's work.
     async fn confirm(&self) -> Result<()> {
-        self.local.raft().linearize().await.map(drop).map_err(|_| Unserved::Again)
+        self.local.raft().linearize().await.map(drop).map_err(|_| CallError::Retry)
     }
 
     async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
@@ -52,7 +54,7 @@ impl Handle {
 
     /// Waits until the log has grown since `seen`; or until the cursor has a due message, or unread ones and something
     /// has happened since.
-    async fn wait(&self, cursor: Option<&str>, seen: Seen, clock: &dyn Clock) -> Result<Outcome> {
+    async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark, clock: &dyn Clock) -> Result<Outcome> {
         let until_news = |machine: &PartitionMachine| {
             let Some(name) = cursor else {
                 return Some(if machine.next_offset() > seen.next { Duration::ZERO } else { WAIT });
@@ -71,12 +73,12 @@ impl Handle {
                 match self.machine(until_news)? {
                     Some(Duration::ZERO) => return Ok(()),
                     Some(pause) => {
-                        timeout(pause, news.changed()).await.unwrap_or(Ok(())).map_err(|_| Unserved::Again)?
+                        timeout(pause, news.changed()).await.unwrap_or(Ok(())).map_err(|_| CallError::Retry)?
                     }
-                    None => return self.confirmed(until_news).await?.map(drop).ok_or(Refusal::NoCursor.into()),
+                    None => return self.confirmed(until_news).await?.map(drop).ok_or(StreamRefusal::NoCursor.into()),
                 }
             }
-            Err(Unserved::Again)
+            Err(CallError::Retry)
         };
         if let Ok(woken) = timeout(WAIT, waiting).await {
             return woken.map(|()| Outcome::Woken(true));
@@ -92,8 +94,8 @@ impl Handle {
     }
 }
 
-fn seen(machine: &PartitionMachine) -> Seen {
-    Seen { next: machine.next_offset(), applied: machine.applied().0 }
+fn seen(machine: &PartitionMachine) -> ReadWatermark {
+    ReadWatermark { next: machine.next_offset(), applied: machine.applied().0 }
 }
 
 fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
@@ -104,7 +106,7 @@ fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
 impl Cursors {
     pub(in crate::cursors) async fn serve_call(&self, handle: &Handle, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
         if !handle.is_open() {
-            return Err(Unserved::Again);
+            return Err(CallError::Retry);
         }
         let outcome = match call {
             Call::Read(span) => return self.read_here(handle, span).await.map(packed),
@@ -146,14 +148,14 @@ impl Cursors {
         Ok(Usage { first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
     }
 
-    async fn trim_here(&self, handle: &Handle, trim: Trim) -> Result<Outcome> {
+    async fn trim_here(&self, handle: &Handle, trim: TrimRequest) -> Result<Outcome> {
         let extent = handle.machine(PartitionMachine::extent)?;
         let end = trim.as_of.map_or(extent.next, |end| end.min(extent.next));
         let wanted = match trim.keep {
-            Keep::Newest(count) => {
+            TrimStrategy::Newest(count) => {
                 handle.machine(|machine| machine.stream().back_from(end, count, machine.extent()))?
             }
-            Keep::From(id) => self.locate(handle, Mark::Id(id)).await?.min(end),
+            TrimStrategy::From(id) => self.locate(handle, RangeBound::Id(id)).await?.min(end),
         };
 
         let limited = trim.limit.map_or(wanted, |limit| wanted.min(extent.start.saturating_add_unsigned(limit)));
@@ -165,11 +167,11 @@ impl Cursors {
         handle.change(Command::Trim { before }).await
     }
 
-    async fn set_last_here(&self, handle: &Handle, last: Last) -> Result<Outcome> {
+    async fn set_last_here(&self, handle: &Handle, last: StreamCounters) -> Result<Outcome> {
         let view = handle.confirmed(|machine| machine.stream().view(machine.extent())).await?;
-        let newest = Span { backwards: true, ..Span::tail(Mark::START, 1) };
+        let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) };
         if self.read_here(handle, newest).await?.entries.first().is_some_and(|top| top.position.id > last.id) {
-            return Err(Refusal::Id(IdRefusal::NotGreater).into());
+            return Err(StreamRefusal::Id(IdRefusal::NotGreater).into());
         }
 
         let added = i64::try_from(last.added.unwrap_or(view.added)).unwrap_or(i64::MAX);
@@ -178,13 +180,20 @@ impl Cursors {
         handle.change(Command::SetHead { head, checked: view.next }).await
     }
 
-    async fn open_here(&self, handle: &Handle, name: String, token: u64, from: Start, rules: Rules) -> Result<Outcome> {
+    async fn open_here(
+        &self,
+        handle: &Handle,
+        name: String,
+        token: u64,
+        from: CursorStart,
+        rules: Rules,
+    ) -> Result<Outcome> {
         let max = self.config().limits.cursors_max;
         let of =
             |local: &crate::router::LocalPartition| local.raft().partition(|machine| machine.stream().cursor_count());
         let is_new = handle.machine(|machine| machine.stream().cursor(&name).is_none())?;
         if is_new && self.router.locals().iter().filter_map(|local| of(local)).sum::<usize>() >= max {
-            return Err(Unserved::CursorsMax(max));
+            return Err(CallError::CursorsMax(max));
         }
 
         let start = self.start_at(handle, from).await?;

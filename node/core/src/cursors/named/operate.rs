@@ -7,7 +7,7 @@ use model::controller::Topic;
 use model::controller::security::Resource;
 use model::controller::topology::DEFAULT_VHOST;
 use model::limits::CURSOR_NAME_BYTES_MAX;
-use model::stream::{ConsumerView, CursorView, Refusal};
+use model::stream::{ConsumerView, NamedCursorView, StreamRefusal};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,13 +15,13 @@ use super::report::{NamedCursorReport, figures};
 use crate::access::{Action, AlterConfigs, Caller, Delete, Describe, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::config::units::Whence;
-use crate::cursors::{Cursors, Mark, NamedCursor, SeekTo, Span, Start, Stream, StreamError};
+use crate::cursors::{CursorStart, Cursors, NamedCursor, RangeBound, ReadRange, SeekTo, StreamError, StreamHandle};
 use crate::peer::cursors::CursorMessage;
 use crate::peer::requests::CursorMessages;
 
 /// How people name a cursor.
 #[derive(Clone, Copy, Debug)]
-pub struct Address<'a> {
+pub struct CursorAddress<'a> {
     pub vhost: &'a str,
     /// A stream or a queue of the virtual host, or else a topic.
     pub stream: &'a str,
@@ -114,7 +114,7 @@ impl Cursors {
         &self,
         caller: &Caller,
         action: A,
-        address: Address<'_>,
+        address: CursorAddress<'_>,
     ) -> Result<Permit<A, NamedCursor>, CursorError> {
         if !(1..=CURSOR_NAME_BYTES_MAX).contains(&address.name.len()) {
             return Err(CursorError::Invalid(format!("the name of a cursor has 1 to {CURSOR_NAME_BYTES_MAX} bytes")));
@@ -129,7 +129,7 @@ impl Cursors {
         }
     }
 
-    fn stream_at(&self, address: Address<'_>) -> Result<Stream, CursorError> {
+    fn stream_at(&self, address: CursorAddress<'_>) -> Result<StreamHandle, CursorError> {
         let topic = self.topic_behind(address.vhost, address.stream)?;
         let name = address.stream;
         let index = match (address.partition, topic.partitions.len()) {
@@ -140,7 +140,7 @@ impl Cursors {
                 return Err(CursorError::Invalid(why));
             }
         };
-        let stream = Stream::of_partition(&self.image(), &topic, PartitionIndex(index));
+        let stream = StreamHandle::of_partition(&self.image(), &topic, PartitionIndex(index));
         stream.ok_or_else(|| CursorError::Missing(format!("{name} has no partition {index}")))
     }
 
@@ -175,7 +175,7 @@ impl Cursors {
         at: SeekTo,
     ) -> Result<CursorMove, CursorError> {
         let planned = self.plan_move(cursor, at).await?;
-        self.open(cursor, Start::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
+        self.open(cursor, CursorStart::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
         Ok(planned)
     }
 
@@ -189,7 +189,9 @@ impl Cursors {
         let unread_before = self.existing(cursor).await?.unread;
         let planned = self.plan_move(cursor, to).await?;
         if !dry_run {
-            self.seek_cursor(cursor, Start::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
+            self.seek_cursor(cursor, CursorStart::Offset(planned.offset))
+                .await
+                .map_err(|error| cursor.failed(error))?;
         }
         Ok(CursorMove { unread_before, ..planned })
     }
@@ -197,12 +199,12 @@ impl Cursors {
     /// A position becomes an offset once, so that a call which is repeated skips nothing more.
     async fn plan_move(&self, cursor: &NamedCursor, to: SeekTo) -> Result<CursorMove, CursorError> {
         let mark = match to {
-            SeekTo::Start => Mark::START,
-            SeekTo::End => Mark::END,
-            SeekTo::Offset(offset) => Mark::Offset(offset),
-            SeekTo::TimeMs(time) => Mark::TimeMs(time),
+            SeekTo::Start => RangeBound::START,
+            SeekTo::End => RangeBound::END,
+            SeekTo::Offset(offset) => RangeBound::Offset(offset),
+            SeekTo::TimeMs(time) => RangeBound::TimeMs(time),
         };
-        let span = Span { confirmed: true, ..Span::tail(mark, 0) };
+        let span = ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) };
         let page = self.read(&Permit::node(cursor.stream.clone()), span).await.map_err(|error| cursor.failed(error))?;
 
         let checked = Whence::At(to).check_end("stream", cursor.stream.name(), page.seen.next);
@@ -272,7 +274,7 @@ impl Cursors {
         Ok(report)
     }
 
-    async fn existing(&self, cursor: &NamedCursor) -> Result<CursorView, CursorError> {
+    async fn existing(&self, cursor: &NamedCursor) -> Result<NamedCursorView, CursorError> {
         self.describe_cursor(&Permit::node(cursor.clone())).await.map_err(|error| cursor.failed(error))
     }
 }
@@ -286,7 +288,7 @@ impl NamedCursor {
         let words = error.to_string();
         match error {
             StreamError::Forbidden(forbidden) => forbidden.into(),
-            StreamError::Refused(Refusal::NoCursor) => self.missing(),
+            StreamError::Refused(StreamRefusal::NoCursor) => self.missing(),
             StreamError::Deleted => CursorError::Missing(words),
             StreamError::Rules(_) | StreamError::Invalid(_) => CursorError::Invalid(words),
             StreamError::Refused(_) | StreamError::NotPulled(_) | StreamError::Level(_) | StreamError::Limit(_) => {

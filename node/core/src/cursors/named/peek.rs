@@ -10,7 +10,7 @@ use crate::base::message::view;
 use crate::cursors::page::PAGE_BYTES;
 use crate::cursors::{Cursors, PEEK_MAX};
 use crate::peer::cursors::{CursorMessage, CursorMessageState};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 
 impl Cursors {
     /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
@@ -20,8 +20,8 @@ impl Cursors {
         name: &str,
         from: i64,
         count: usize,
-    ) -> Result<Option<Vec<CursorMessage>>, Refusal> {
-        let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(Refusal::NotLeader)?;
+    ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
+        let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(RemoteError::NotLeader)?;
         let found = local.raft().partition(|machine| {
             let (_, cursor) = machine.stream().cursor(name)?;
             Some(first_messages(cursor, machine, from, count.min(PEEK_MAX)))
@@ -29,7 +29,7 @@ impl Cursors {
         let Some(mut messages) = found.flatten() else { return Ok(None) };
 
         let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
-        let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(Refusal::failed)?;
+        let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
         messages.retain(|message| fetched.stopped_at.is_none_or(|stop| message.offset < stop));
 
         let mut entries = fetched.entries.into_iter().peekable();

@@ -7,16 +7,16 @@ use model::GroupId;
 use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
-use model::stream::CursorView;
+use model::stream::NamedCursorView;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::access::Caller;
 use crate::base::{AskError, Gathered};
-use crate::cursors::{Cursors, NamedCursor, Stream};
+use crate::cursors::{Cursors, NamedCursor, StreamHandle};
 use crate::peer::cursors::{CursorFigures, LedLog, LogCursor, Selection};
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::NamedCursors;
 use crate::router::LocalPartition;
 
@@ -84,7 +84,7 @@ impl Cursors {
         let log = cursor.stream.group();
         let of = Selection { topic: Some(cursor.stream.queue().topic), name: Some(cursor.name.clone()) };
         let answer = self.ask_leader(log, NamedCursors { of }).await?;
-        let led = answer.into_iter().find(|led| led.log == log).ok_or(Refusal::NotLeader)?;
+        let led = answer.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
         Ok(reports(&self.image(), log, led.cursors, |_| true).pop())
     }
 
@@ -159,7 +159,7 @@ impl Cursors {
 }
 
 /// `None` for a replica that holds no records.
-fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<CursorView>> {
+fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorView>> {
     local.raft().partition(|machine| {
         let stream = machine.stream();
         let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
@@ -167,13 +167,13 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<CursorView>> 
     })
 }
 
-fn encoded_bytes_max(view: &CursorView) -> usize {
+fn encoded_bytes_max(view: &NamedCursorView) -> usize {
     let rules: usize = view.rules.named().values().map(String::len).sum();
     CURSOR_BYTES + ESCAPED_BYTES * (view.name.len() + rules)
 }
 
 /// All but the lag, for which the log must be read.
-pub(in crate::cursors) fn figures(view: &CursorView) -> CursorFigures {
+pub(in crate::cursors) fn figures(view: &NamedCursorView) -> CursorFigures {
     CursorFigures {
         unread: view.unread,
         pending: view.pending,
@@ -195,7 +195,7 @@ fn reports(
     shows: impl Fn(&NamedCursor) -> bool,
 ) -> Vec<NamedCursorReport> {
     let Some((topic, index)) = image.partition_of_group(log).filter(|_| !cursors.is_empty()) else { return Vec::new() };
-    let Some(stream) = Stream::of_partition(image, topic, index) else { return Vec::new() };
+    let Some(stream) = StreamHandle::of_partition(image, topic, index) else { return Vec::new() };
     cursors.retain(|cursor| shows(&stream.cursor(&cursor.name)));
 
     let report = |cursor: LogCursor| NamedCursorReport {

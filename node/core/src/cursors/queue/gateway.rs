@@ -16,18 +16,18 @@ use model::stream::{Position, WantedId};
 use tokio::time::timeout;
 
 pub use self::link::Subscription;
-pub(in crate::cursors) use self::link::{Link, PAUSES};
+pub(in crate::cursors) use self::link::{BACKOFF, Link};
 use crate::access::{Permit, Read, Write};
 use crate::cursors::Cursors;
 use crate::cursors::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::peer::queues::{QueueCounts, Request, Response};
 
 /// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
-pub(in crate::cursors) const PATIENCE: Duration = Duration::from_secs(30);
+pub(in crate::cursors) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long other client requests wait for the leader.
 pub(in crate::cursors) const ANSWER: Duration = Duration::from_secs(10);
 /// How long a change of the image may take to reach a live node.
-pub(in crate::cursors) const NEWS: Duration = Duration::from_millis(500);
+pub(in crate::cursors) const METADATA_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// A partition and a queue that comes to live in it have a link each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub(in crate::cursors) struct LinkKey {
 
 /// The result of a get.
 #[derive(Debug)]
-pub struct Got {
+pub struct GetResult {
     pub delivered: Delivered,
     /// Messages that are still ready.
     pub remaining: u64,
@@ -70,7 +70,7 @@ impl Cursors {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
                 // A publish that failed because its queue was deleted reports the deletion.
-                Err(PublishError::Unavailable(_)) if cursors.is_deleted_within(&queue, NEWS).await => {
+                Err(PublishError::Unavailable(_)) if cursors.is_deleted_within(&queue, METADATA_LAG_MAX).await => {
                     Err(PublishError::NotFound)
                 }
                 published => published,
@@ -97,14 +97,14 @@ impl Cursors {
     }
 
     /// One message, if one is ready.
-    pub async fn get(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<Option<Got>, ConsumeError> {
+    pub async fn get(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<Option<GetResult>, ConsumeError> {
         require_cursor(queue)?;
         let link = self.link(queue);
         let answered = async {
             link.verdicts_committed().await;
             let (subscription, got) = link.get()?;
             let got = got.await.map_err(|_dropped| ConsumeError::NotFound)??;
-            Ok(got.map(|(delivered, remaining)| Got { delivered, remaining, subscription }))
+            Ok(got.map(|(delivered, remaining)| GetResult { delivered, remaining, subscription }))
         };
         timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
     }
@@ -141,7 +141,7 @@ impl Cursors {
                 link.consumers_reported().await;
             }
 
-            let mut pauses = PAUSES;
+            let mut pauses = BACKOFF;
             loop {
                 if self.is_over(queue) {
                     return Err(ConsumeError::NotFound);

@@ -11,8 +11,8 @@ use super::leader::recent::Recent;
 use super::leader::shown::{Length, Meter, Shown};
 use super::standing::{Places, Standings};
 use crate::peer::queues::{Attachment, ConsumerState, Response, Settled};
-use crate::peer::refusal::Refusal;
-use crate::peer::tools::CursorView;
+use crate::peer::refusal::RemoteError;
+use crate::peer::tools::QueueCursorView;
 
 /// Commands that wait for the next turn.
 pub(in crate::cursors) const COMMANDS_MAX: usize = 4_096;
@@ -76,7 +76,7 @@ pub(in crate::cursors) enum Command {
     View {
         from: i64,
         count: usize,
-        responder: oneshot::Sender<CursorView>,
+        responder: oneshot::Sender<QueueCursorView>,
     },
     Seek {
         to: i64,
@@ -117,7 +117,7 @@ impl QueueHandle {
         Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
     }
 
-    pub async fn view(&self, from: i64, count: usize) -> Option<CursorView> {
+    pub async fn view(&self, from: i64, count: usize) -> Option<QueueCursorView> {
         let (responder, view) = oneshot::channel();
         self.commands.try_send(Command::View { from, count, responder }).ok()?;
         view.await.ok()
@@ -131,10 +131,10 @@ impl QueueHandle {
     }
 
     /// The first message of a key that fills the window, and how many it has there.
-    pub async fn hot_key(&self) -> Result<Option<(i64, usize)>, Refusal> {
+    pub async fn hot_key(&self) -> Result<Option<(i64, usize)>, RemoteError> {
         let (responder, hot) = oneshot::channel();
-        self.commands.try_send(Command::HotKey(responder)).map_err(|_| Refusal::NotLeader)?;
-        hot.await.map_err(|_| Refusal::NotLeader)
+        self.commands.try_send(Command::HotKey(responder)).map_err(|_| RemoteError::NotLeader)?;
+        hot.await.map_err(|_| RemoteError::NotLeader)
     }
 
     /// Reports to the loop that these records are missing from the log.

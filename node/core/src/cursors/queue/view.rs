@@ -13,16 +13,16 @@ use crate::base::message::view;
 use crate::cursors::{Cursors, PEEK_MAX};
 use crate::peer::channels::ConsumerKey;
 use crate::peer::questions::ConnectionReport;
-use crate::peer::refusal::Refusal;
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::Cursor;
-use crate::peer::tools::CursorView;
+use crate::peer::tools::QueueCursorView;
 
 /// The bytes of batches that one view reads, unless its first batch is larger.
 const READ_BYTES: usize = 4 << 20;
 
 /// A consumer of a queue, as its gateway knows it.
 pub struct QueueConsumer {
-    /// The name by which a [`CursorView`] knows the consumer.
+    /// The name by which a [`QueueCursorView`] knows the consumer.
     pub key: ConsumerKey,
     pub tag: String,
     /// The name of the consumer's connection.
@@ -31,7 +31,7 @@ pub struct QueueConsumer {
     pub client: String,
 }
 
-impl CursorView {
+impl QueueCursorView {
     /// How many messages a consumer holds; `None` if the leader does not know the consumer yet.
     pub fn held_by(&self, consumer: ConsumerKey) -> Option<usize> {
         self.held.iter().find(|(key, _)| *key == consumer).map(|(_, count)| *count)
@@ -40,7 +40,7 @@ impl CursorView {
 
 impl Cursors {
     /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on, but without their records.
-    pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<CursorView, AskError> {
+    pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<QueueCursorView, AskError> {
         let mut cursor = self.cursor_with_records(&Permit::node(queue.clone()), from, count).await?;
         cursor.messages.iter_mut().for_each(|message| message.record = None);
         Ok(cursor)
@@ -51,7 +51,7 @@ impl Cursors {
         queue: &Permit<Read, Arc<Queue>>,
         from: i64,
         count: usize,
-    ) -> Result<CursorView, AskError> {
+    ) -> Result<QueueCursorView, AskError> {
         let queue = queue.partition_group;
         self.ask_leader(queue, Cursor { queue, from, count }).await
     }
@@ -72,13 +72,18 @@ impl Cursors {
         all
     }
 
-    pub(crate) async fn cursor_here(&self, queue: GroupId, from: i64, count: usize) -> Result<CursorView, Refusal> {
+    pub(crate) async fn cursor_here(
+        &self,
+        queue: GroupId,
+        from: i64,
+        count: usize,
+    ) -> Result<QueueCursorView, RemoteError> {
         let local = self.0.log.current_leader(queue)?;
-        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(Refusal::NotLeader)?;
-        let mut cursor = handle.of_queue.view(from, count.min(PEEK_MAX)).await.ok_or(Refusal::NotLeader)?;
+        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(RemoteError::NotLeader)?;
+        let mut cursor = handle.of_queue.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;
 
         let offsets: Vec<i64> = cursor.messages.iter().map(|message| message.peeked.offset).collect();
-        let found = self.records(&local, &offsets, READ_BYTES).await.map_err(Refusal::failed)?;
+        let found = self.records(&local, &offsets, READ_BYTES).await.map_err(RemoteError::failed)?;
 
         let mut unpacker = Unpacker::default();
         for message in &mut cursor.messages {

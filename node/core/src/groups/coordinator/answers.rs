@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::timers::PhaseSummary;
 use super::volatile::Waiting;
 use super::{After, Coordinator};
-use crate::router::shard::{Denied, Joined, Synced};
+use crate::router::shard::{CoordinatorError, JoinResult, SyncResult};
 
 impl Coordinator {
     /// Updates the timers of a changed group and answers its held requests. `only_joined` means that no waiting member
@@ -52,7 +52,7 @@ impl Coordinator {
                 continue;
             };
             self.touch(&waiting.who);
-            if waiting.reply_to.send(answer.map_err(Denied::from)).is_err() {
+            if waiting.reply_to.send(answer.map_err(CoordinatorError::from)).is_err() {
                 self.expire_if_idle(waiting.who);
             }
         }
@@ -72,8 +72,8 @@ impl Coordinator {
     }
 }
 
-fn joined(machine: &CoordinatorMachine, who: &Who) -> Option<Result<Joined, coordinator::Code>> {
-    let joined = |joined: coordinator::Joined<'_>| Joined {
+fn joined(machine: &CoordinatorMachine, who: &Who) -> Option<Result<JoinResult, coordinator::Code>> {
+    let joined = |joined: coordinator::Joined<'_>| JoinResult {
         generation: joined.generation,
         protocol_type: joined.protocol_type.map(str::to_owned),
         protocol: joined.protocol.map(str::to_owned),
@@ -90,10 +90,10 @@ fn joined(machine: &CoordinatorMachine, who: &Who) -> Option<Result<Joined, coor
     machine.join_answer(who).map(|answer| answer.map(joined))
 }
 
-fn synced(machine: &CoordinatorMachine, who: &Who) -> Option<Result<Synced, coordinator::Code>> {
+fn synced(machine: &CoordinatorMachine, who: &Who) -> Option<Result<SyncResult, coordinator::Code>> {
     let joined = machine.join_answer(who).and_then(Result::ok);
     let owned = |name: Option<&str>| name.map(str::to_owned);
-    let synced = |share| Synced {
+    let synced = |share| SyncResult {
         protocol_type: owned(joined.as_ref().and_then(|joined| joined.protocol_type)),
         protocol: owned(joined.as_ref().and_then(|joined| joined.protocol)),
         share,

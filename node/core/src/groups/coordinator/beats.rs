@@ -11,11 +11,11 @@ use super::subscriptions::{Lookup, compile};
 use super::timers::milliseconds;
 use super::volatile::Alarm;
 use super::{After, Coordinator, uuid};
-use crate::router::shard::{Beating, Denied, ReplySender};
+use crate::router::shard::{CoordinatorError, GroupHeartbeat, ReplySender};
 
 impl Coordinator {
     /// Resolves a heartbeat's subscription, and checks whether the heartbeat changes the group.
-    pub(super) fn take_beat(&mut self, beating: Beating, reply_to: ReplySender<(String, Beaten)>) {
+    pub(super) fn take_beat(&mut self, beating: GroupHeartbeat, reply_to: ReplySender<(String, Beaten)>) {
         let looked_up_in = self.context.image.borrow().version;
         let mut beat = match self.prepare(beating) {
             Ok(beat) => beat,
@@ -29,7 +29,7 @@ impl Coordinator {
                 if answer.is_ok() {
                     self.renew_session(&who);
                 }
-                let _gone = reply_to.send(answer.map(|beaten| (who.member, beaten)).map_err(Denied::from));
+                let _gone = reply_to.send(answer.map(|beaten| (who.member, beaten)).map_err(CoordinatorError::from));
             }
             None => {
                 // The session must not expire before this commits. Otherwise the expiry could follow directly, and the
@@ -51,8 +51,8 @@ impl Coordinator {
         }
     }
 
-    fn prepare(&self, beating: Beating) -> Result<Beat, Denied> {
-        let Beating { mut beat, names, pattern, assignor } = beating;
+    fn prepare(&self, beating: GroupHeartbeat) -> Result<Beat, CoordinatorError> {
+        let GroupHeartbeat { mut beat, names, pattern, assignor } = beating;
         let joins = beat.who.generation == JOINS;
         if joins && beat.who.member.is_empty() {
             beat.who.member = uuid();
@@ -65,7 +65,7 @@ impl Coordinator {
             return Ok(beat);
         }
         if let Some(pattern) = pattern.as_ref().filter(|pattern| !pattern.is_empty()) {
-            compile(pattern).map_err(|error| Denied::BadPattern(error.to_string()))?;
+            compile(pattern).map_err(|error| CoordinatorError::BadPattern(error.to_string()))?;
         }
         let known = self.read(|machine| {
             let members = &machine.group(&beat.who.group)?.consumer()?.members;
@@ -115,7 +115,7 @@ impl Coordinator {
             self.set_session(&who.group, &who.member, timeout, now);
             self.follow_partitions(&who, beaten);
         }
-        let _gone = reply_to.send(beaten.map(|beaten| (who.member, beaten)).map_err(Denied::from));
+        let _gone = reply_to.send(beaten.map(|beaten| (who.member, beaten)).map_err(CoordinatorError::from));
     }
 
     /// Starts the timers of members that must revoke partitions or rejoin.

@@ -8,7 +8,7 @@ use model::assign::Spot;
 use model::coordinator::{Phase, Who};
 use tokio::time::Instant;
 
-use crate::router::shard::{Joined, ReplySender, Synced};
+use crate::router::shard::{JoinResult, ReplySender, SyncResult};
 
 /// The volatile state of one group.
 #[derive(Default)]
@@ -16,9 +16,9 @@ pub struct VolatileGroup {
     /// By member id.
     pub sessions: BTreeMap<String, Session>,
     /// Held JoinGroup requests, by member id.
-    pub joins: BTreeMap<String, Waiting<Joined>>,
+    pub joins: BTreeMap<String, Waiting<JoinResult>>,
     /// Held SyncGroup requests, by member id.
-    pub syncs: BTreeMap<String, Waiting<Synced>>,
+    pub syncs: BTreeMap<String, Waiting<SyncResult>>,
     /// Members of the consumer protocol that have to give partitions up, and until when.
     pub revoking: BTreeMap<String, Instant>,
     /// Members of the classic protocol in a group of the consumer protocol that were told to fetch their assignment,

@@ -71,8 +71,8 @@ fn a_whole_talk_in<O: OpeningFormat + Debug>(golden: &mut Golden) {
     pin::<O, _>(golden, "Answer", &Answer::Ok((called, Proof::of(&secret, Side::Called, &openings))));
     pin::<O, _>(golden, "Proof", &Proof::of(&secret, Side::Caller, &openings));
     pin::<O, _>(golden, "Verdict", &Verdict::Ok(()));
-    pin::<O, _>(golden, "Verdict, a stranger", &Verdict::Err(Refusal::Stranger("not registered".to_owned())));
-    pin::<O, _>(golden, "Verdict, an old copy", &Verdict::Err(Refusal::OldCopy("an old copy".to_owned())));
+    pin::<O, _>(golden, "Verdict, a stranger", &Verdict::Err(PeerRejection::Stranger("not registered".to_owned())));
+    pin::<O, _>(golden, "Verdict, an old copy", &Verdict::Err(PeerRejection::OldCopy("an old copy".to_owned())));
     pin::<O, _>(golden, "Answer to another format", &Answer::<O>::Err("peer format 13 is not spoken here".to_owned()));
     pin::<O, _>(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &openings));
 }
@@ -87,6 +87,6 @@ fn a_whole_talk() {
 fn starts_and_the_verdict_on_a_fork() {
     check("17/hello", |golden| {
         pin((&mut *golden, NAMED), "Starts", &vec![Start { boot: 1 << 33, synced: 70_000 }]);
-        pin((&mut *golden, HELLO), "Verdict, forked", &Verdict::Err(Refusal::Forked("forked".to_owned())));
+        pin((&mut *golden, HELLO), "Verdict, forked", &Verdict::Err(PeerRejection::Forked("forked".to_owned())));
     });
 }

@@ -137,7 +137,7 @@ async fn a_caller_without_a_proof_of_its_own_is_refused() {
         read::<Verdict>(&mut near, HELLO).await.unwrap()
     };
     let (verdict, heard) = tokio::join!(forging, answer(&mut far, &called));
-    assert_eq!(verdict, Err(Refusal::Stranger(OTHER_SECRET.to_owned())), "its own proof sent back");
+    assert_eq!(verdict, Err(PeerRejection::Stranger(OTHER_SECRET.to_owned())), "its own proof sent back");
     assert!(heard.is_err());
 }
 

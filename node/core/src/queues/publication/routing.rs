@@ -11,11 +11,11 @@ use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
 
-use super::{Publication, Unpublishable, delay};
+use super::{InvalidMessage, Publication, delay};
 use crate::access::{Guarded, Permit, Write, has_topic_keys, on_topic_of};
 use crate::base::message::{Content, key_text};
-use crate::base::trace::{Operation, Traced};
-use crate::queues::replies::{Address, Replied};
+use crate::base::trace::{Traced, TracedOperation};
+use crate::queues::replies::{ReplyAddress, ReplyOutcome};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
 
 /// A checked message with its receivers, not sent yet.
@@ -23,7 +23,7 @@ use crate::queues::{Message, PublishError, PublishOptions, Queues};
 pub struct Routing {
     publication: Publication,
     copies: Vec<(Arc<Queue>, Message)>,
-    mailboxes: BTreeSet<Address>,
+    mailboxes: BTreeSet<ReplyAddress>,
     /// The message as its mailboxes get it, if it has any.
     reply: Option<Bytes>,
     /// The image that found no receiver may be stale.
@@ -32,7 +32,7 @@ pub struct Routing {
 
 /// The outcome of a publish that is confirmed.
 #[derive(Debug)]
-pub enum Published {
+pub enum PublishOutcome {
     /// A majority of each queue has the message. As in RabbitMQ, a queue that was deleted meanwhile counts too.
     Routed,
     /// No queue and no mailbox got this message.
@@ -66,7 +66,7 @@ impl NotConfirmed {
 impl Publication {
     /// Finds the receivers. If there are none it waits for an up-to-date image, since this node may have missed a
     /// declaration. Fails if the exchange has been deleted since the check.
-    pub async fn route(self) -> Result<Routing, Unpublishable> {
+    pub async fn route(self) -> Result<Routing, InvalidMessage> {
         let routing = self.route_at_once()?;
         if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
             return Ok(routing);
@@ -77,12 +77,12 @@ impl Publication {
     }
 
     /// Finds the receivers in this node's image as it is.
-    pub fn route_at_once(self) -> Result<Routing, Unpublishable> {
+    pub fn route_at_once(self) -> Result<Routing, InvalidMessage> {
         let copies = self.copies()?;
 
         let mut mailboxes = BTreeSet::new();
         if self.content.exchange.is_empty() {
-            mailboxes.extend(self.keys.iter().filter_map(Address::in_routing_key));
+            mailboxes.extend(self.keys.iter().filter_map(ReplyAddress::in_routing_key));
         }
         let mut reply = None;
         if !mailboxes.is_empty() {
@@ -96,7 +96,7 @@ impl Publication {
     }
 
     /// A copy for each queue; behind a delayed exchange, a delayed one.
-    fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, Unpublishable> {
+    fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, InvalidMessage> {
         let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, .. } = *self;
         let keys: Vec<_> = self.keys.iter().map(key_text).collect();
         let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
@@ -104,7 +104,7 @@ impl Publication {
         let routed = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
         let exchange = content.exchange.to_string_lossy();
         let Ok(Route { queues, late }) = self.queues.route(vhost, &exchange, &routed) else {
-            return Err(Unpublishable::NoExchange(exchange.into_owned(), vhost.to_string()));
+            return Err(InvalidMessage::NoExchange(exchange.into_owned(), vhost.to_string()));
         };
 
         let heeds_keys = self.queues.may_heed_keys(&queues) || self.queues.may_heed_keys(&late);
@@ -119,7 +119,7 @@ impl Publication {
         }
         if !late.is_empty() {
             let delay_ms = delay_ms
-                .ok_or(Unpublishable::Header { name: "x-delay", expected: "a number of milliseconds, as 2000" })?;
+                .ok_or(InvalidMessage::Header { name: "x-delay", expected: "a number of milliseconds, as 2000" })?;
             let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
             let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
             let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
@@ -141,7 +141,7 @@ impl Routing {
     }
 
     /// Queues the message for its receivers; the future only waits for their answers. Dropping it takes nothing back.
-    pub fn send(self) -> impl Future<Output = Result<Published, NotConfirmed>> {
+    pub fn send(self) -> impl Future<Output = Result<PublishOutcome, NotConfirmed>> {
         if self.unroutable().is_some() {
             self.publication.queues.metrics.queues.unroutable.inc();
         }
@@ -162,19 +162,19 @@ impl Routing {
         async move {
             let (sent, replied) = join(sending, replying).await;
             queues.check_sent(&targets, &sent)?;
-            if replied.contains(&Replied::Full) {
+            if replied.contains(&ReplyOutcome::Full) {
                 return Err(NotConfirmed::MailboxFull);
             }
 
             match returnable {
                 Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
-                Some(content) if !replied.contains(&Replied::Taken) => {
+                Some(content) if !replied.contains(&ReplyOutcome::Taken) => {
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();
                     }
-                    Ok(Published::Unroutable(content))
+                    Ok(PublishOutcome::Unroutable(content))
                 }
-                _ => Ok(Published::Routed),
+                _ => Ok(PublishOutcome::Routed),
             }
         }
     }
@@ -209,7 +209,7 @@ impl Queues {
         for (target, outcome) in targets.iter().zip(sent) {
             if let Some(traced) = &target.traced {
                 let result = outcome.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
-                traced.log(Operation { op: "publish", offset: None, result: &result });
+                traced.log(TracedOperation { op: "publish", offset: None, result: &result });
             }
             match outcome {
                 Ok(()) | Err(PublishError::NotFound) => {}

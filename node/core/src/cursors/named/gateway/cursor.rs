@@ -2,13 +2,16 @@
 //! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, is_topic_name};
-use model::stream::{Claimed, ConsumerView, CursorView, Id, Pending, Refusal, Rules, RulesError};
+use model::stream::{Claimed, ConsumerView, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
 
 use super::{LOOKUPS_MAX, StreamError, unexpected};
 use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
 use crate::cursors::letters::keeps_letters;
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{Claim, Claimable, Cursors, NamedCursor, Page, PendingQuery, Seen, Start, Stream, Take};
+use crate::cursors::{
+    ClaimRequest, ClaimTarget, CursorStart, Cursors, NamedCursor, Page, PendingQuery, ReadWatermark, StreamHandle,
+    TakeRequest,
+};
 use crate::peer::streams::{Call, CursorCall, Outcome};
 
 impl NamedCursor {
@@ -19,23 +22,23 @@ impl NamedCursor {
 
 impl Cursors {
     /// Creates the cursor, unless one of its name exists.
-    pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: Start) -> Result<(), StreamError> {
+    pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let open = Call::Open { name: cursor.name.clone(), token: rand::random(), from };
         self.change(&cursor.stream, open).await.map(drop)
     }
 
     /// Removes the cursor with its pending messages.
     pub async fn close(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
-        let born = self.view_of(cursor).await?.born;
-        match self.change(&cursor.stream, cursor.call(CursorCall::Close { born })).await {
+        let generation = self.view_of(cursor).await?.generation;
+        match self.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
             // An attempt whose response was lost may have closed it.
-            Err(StreamError::Refused(Refusal::NoCursor)) => Ok(()),
+            Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),
             closed => closed.map(drop),
         }
     }
 
     /// Moves the cursor forward or back. Pending messages stay pending.
-    pub async fn seek_cursor(&self, cursor: &Permit<Read, NamedCursor>, to: Start) -> Result<(), StreamError> {
+    pub async fn seek_cursor(&self, cursor: &Permit<Read, NamedCursor>, to: CursorStart) -> Result<(), StreamError> {
         self.change(&cursor.stream, cursor.call(CursorCall::Seek(to))).await.map(drop)
     }
 
@@ -75,7 +78,7 @@ impl Cursors {
 
     /// Hands unread messages to a consumer, which is added if it is new. Never waits; the page is empty only if no
     /// message can be handed out. Dropping the future takes nothing back.
-    pub async fn take(&self, cursor: &Permit<Read, NamedCursor>, take: Take) -> Result<Page, StreamError> {
+    pub async fn take(&self, cursor: &Permit<Read, NamedCursor>, take: TakeRequest) -> Result<Page, StreamError> {
         let call = cursor.call(CursorCall::Take { take, token: rand::random() });
         loop {
             let page = self.page(&cursor.stream, call.clone()).await?;
@@ -87,7 +90,11 @@ impl Cursors {
 
     /// Waits until a take may find what an empty one has not, through any elections. Fails once the cursor or its log
     /// is gone. Writes nothing; cancel safe.
-    pub async fn wait_unread(&self, cursor: &Permit<Read, NamedCursor>, seen: Seen) -> Result<(), StreamError> {
+    pub async fn wait_unread(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        seen: ReadWatermark,
+    ) -> Result<(), StreamError> {
         let _first = self.0.lines.first(cursor.stream.group(), &cursor.name).await;
         self.wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen }).await
     }
@@ -106,11 +113,11 @@ impl Cursors {
     pub async fn claim(
         &self,
         cursor: &Permit<Read, NamedCursor>,
-        claim: Claim,
+        claim: ClaimRequest,
     ) -> Result<(Claimed, Option<Id>), StreamError> {
         let parts = match &claim.of {
-            Claimable::Ids(ids) if ids.len() > LOOKUPS_MAX => {
-                ids.chunks(LOOKUPS_MAX).map(|some| Claimable::Ids(some.to_vec())).collect()
+            ClaimTarget::Ids(ids) if ids.len() > LOOKUPS_MAX => {
+                ids.chunks(LOOKUPS_MAX).map(|some| ClaimTarget::Ids(some.to_vec())).collect()
             }
             whole => vec![whole.clone()],
         };
@@ -118,7 +125,7 @@ impl Cursors {
         let mut all = Claimed::default();
         let mut goes_on = None;
         for of in parts {
-            let claim = Claim { consumer: claim.consumer.clone(), of, terms: claim.terms };
+            let claim = ClaimRequest { consumer: claim.consumer.clone(), of, terms: claim.terms };
             match self.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?.0 {
                 Outcome::Claimed(claimed, next) => {
                     all.messages.extend(claimed.messages);
@@ -147,20 +154,26 @@ impl Cursors {
     }
 
     /// All cursors of a log, by name. The caller shows those that its client may see.
-    pub async fn cursors_of(&self, stream: &Permit<Describe, Stream>) -> Result<Vec<CursorView>, StreamError> {
+    pub async fn cursors_of(
+        &self,
+        stream: &Permit<Describe, StreamHandle>,
+    ) -> Result<Vec<NamedCursorView>, StreamError> {
         self.views(stream, Call::Cursors).await
     }
 
-    pub async fn describe_cursor(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<CursorView, StreamError> {
+    pub async fn describe_cursor(
+        &self,
+        cursor: &Permit<Describe, NamedCursor>,
+    ) -> Result<NamedCursorView, StreamError> {
         self.view_of(cursor).await
     }
 
-    async fn view_of(&self, cursor: &NamedCursor) -> Result<CursorView, StreamError> {
+    async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let mut views = self.views(&cursor.stream, cursor.call(CursorCall::Describe)).await?;
-        views.pop().ok_or(Refusal::NoCursor.into())
+        views.pop().ok_or(StreamRefusal::NoCursor.into())
     }
 
-    async fn views(&self, stream: &Stream, call: Call) -> Result<Vec<CursorView>, StreamError> {
+    async fn views(&self, stream: &StreamHandle, call: Call) -> Result<Vec<NamedCursorView>, StreamError> {
         match self.call(stream, call).await?.0 {
             Outcome::Cursors(views) => Ok(views.0),
             other => Err(unexpected(&other)),

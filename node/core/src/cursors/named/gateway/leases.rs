@@ -7,7 +7,7 @@ use model::stream::{Receipt, Rules};
 use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{Cursors, Fit, Leased, NamedCursor, Page, Start, Take};
+use crate::cursors::{ByteLimit, CursorStart, Cursors, Leased, NamedCursor, Page, TakeRequest};
 use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
 
 impl Cursors {
@@ -15,22 +15,24 @@ impl Cursors {
     pub async fn open_with(
         &self,
         cursor: &Permit<Read, NamedCursor>,
-        from: Start,
+        from: CursorStart,
         rules: Rules,
     ) -> Result<(), StreamError> {
         let open = Call::OpenWith { name: cursor.name.clone(), token: rand::random(), from, rules: Named(rules) };
         self.change(&cursor.stream, open).await.map(drop)
     }
 
-    /// Replaces the rules of the cursor that was born at this index. Those that people set by name must come from
+    /// Replaces the rules of the cursor that was generation at this index. Those that people set by name must come from
     /// [`Self::with_changes`], or from the cursor.
     pub async fn replace_rules(
         &self,
         cursor: &Permit<Read, NamedCursor>,
-        born: u64,
+        generation: u64,
         rules: Rules,
     ) -> Result<(), StreamError> {
-        self.change(&cursor.stream, cursor.call(CursorCall::SetRules { born, rules: Named(rules) })).await.map(drop)
+        self.change(&cursor.stream, cursor.call(CursorCall::SetRules { generation, rules: Named(rules) }))
+            .await
+            .map(drop)
     }
 
     /// Passes over the unread messages in these ascending ranges of offsets.
@@ -46,8 +48,8 @@ impl Cursors {
     pub async fn pull(
         &self,
         cursor: &Permit<Read, NamedCursor>,
-        take: Take,
-        fit: Fit,
+        take: TakeRequest,
+        fit: ByteLimit,
         note: u128,
     ) -> Result<(Page, Leased), StreamError> {
         let pull = CursorCall::Pull { pull: Pull { take, fit, note }, token: rand::random() };

@@ -5,23 +5,23 @@ use model::stream::{Id, Position};
 use tokio::time::Instant;
 
 /// The positions that a leader keeps of the pages that it has sent.
-const RECALLED_MAX: usize = 256;
+const PAGE_ENDS_MAX: usize = 256;
 
 #[derive(Default)]
-pub(in crate::cursors) struct Recall {
+pub(in crate::cursors) struct LeaderCache {
     /// The offsets of the records that pages have ended with, where their readers go on.
     pub(super) ends: BTreeMap<Id, i64>,
-    /// When consumers last asked and got nothing, which is not written; by their cursor's birth and their name.
+    /// When consumers last asked and got nothing, which is not written; by their cursor's generation and their name.
     pub(super) seen_ms: BTreeMap<(u64, String), i64>,
-    /// Until when each cursor that can expire is in use, by its birth.
+    /// Until when each cursor that can expire is in use, by its generation.
     pub(super) used: BTreeMap<u64, Instant>,
-    /// The offset below which all unread messages pass a cursor's filter, by its birth.
-    pub(super) sifted: BTreeMap<u64, i64>,
+    /// The offset below which all unread messages pass a cursor's filter, by its generation.
+    pub(super) filtered: BTreeMap<u64, i64>,
 }
 
-impl Recall {
+impl LeaderCache {
     pub(super) fn note_end(&mut self, end: Position) {
-        if self.ends.len() >= RECALLED_MAX {
+        if self.ends.len() >= PAGE_ENDS_MAX {
             self.ends.clear();
         }
         self.ends.insert(end.id, end.offset);

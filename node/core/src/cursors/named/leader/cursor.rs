@@ -7,41 +7,43 @@ use futures::FutureExt;
 use model::named::Report;
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Refusal, Reply};
+use model::stream::{
+    self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Reply, StreamRefusal,
+};
 
 use super::{Result, packed};
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{Claim, Claimable, Cursors, Handle, PendingQuery};
-use crate::peer::streams::{CursorCall, Outcome, Unserved};
+use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, Handle, PendingQuery};
+use crate::peer::streams::{CallError, CursorCall, Outcome};
 
 impl Handle {
     async fn find(&self, name: &str) -> Result<CursorRef> {
         let find = |machine: &PartitionMachine| machine.stream().cursor(name).map(|(which, _)| which);
         match self.machine(find)? {
             Some(which) => Ok(which),
-            None => self.confirmed(find).await?.ok_or(Refusal::NoCursor.into()),
+            None => self.confirmed(find).await?.ok_or(StreamRefusal::NoCursor.into()),
         }
     }
 
     /// If the cursor has just been closed, the next attempt says so, or finds its successor.
     pub(super) fn named<R>(&self, which: CursorRef, read: impl FnOnce(&Cursor, &PartitionMachine) -> R) -> Result<R> {
-        self.machine(|machine| Some(read(machine.stream().cursor_at(which)?, machine)))?.ok_or(Unserved::Again)
+        self.machine(|machine| Some(read(machine.stream().cursor_at(which)?, machine)))?.ok_or(CallError::Retry)
     }
 
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
-        self.of_named.cache().seen_ms.insert((which.born, consumer), now_ms);
+        self.of_named.cache().seen_ms.insert((which.generation, consumer), now_ms);
     }
 
     pub(super) async fn close(&self, which: CursorRef) -> Result<Outcome> {
         let closed = self.change(Command::Change(which, Change::Close)).await;
-        self.of_named.cache().seen_ms.retain(|(born, _), _| *born != which.born);
+        self.of_named.cache().seen_ms.retain(|(generation, _), _| *generation != which.generation);
         closed
     }
 
     /// For a change that may make messages unread which the cursor's filter has not seen.
     async fn start_anew(&self, which: CursorRef, change: Change) -> Result<Outcome> {
         let changed = self.change(Command::Change(which, change)).await;
-        self.of_named.cache().sifted.remove(&which.born);
+        self.of_named.cache().filtered.remove(&which.generation);
         changed
     }
 
@@ -53,9 +55,9 @@ impl Handle {
                 .take(PAGE_MAX)
                 .collect()
         })?;
-        let recall = self.of_named.cache();
+        let cache = self.of_named.cache();
         for consumer in &mut page {
-            let asked = recall.seen_ms.get(&(which.born, consumer.name.clone()));
+            let asked = cache.seen_ms.get(&(which.generation, consumer.name.clone()));
             consumer.seen_ms = consumer.seen_ms.max(asked.copied().unwrap_or(i64::MIN));
         }
         Ok(page)
@@ -101,8 +103,8 @@ impl Cursors {
             }
 
             CursorCall::Seek(to) => handle.start_anew(which, Change::Seek(self.start_at(handle, to).await?)).await?,
-            CursorCall::SetRules { born, rules } => {
-                handle.start_anew(CursorRef { born, ..which }, Change::Configure(rules)).await?
+            CursorCall::SetRules { generation, rules } => {
+                handle.start_anew(CursorRef { generation, ..which }, Change::Configure(rules)).await?
             }
             CursorCall::Revive(count) => change(Change::Revive(count)).await?,
             CursorCall::Configure(changes) => {
@@ -113,28 +115,28 @@ impl Cursors {
             // Until the commit, an empty take notes its consumer again.
             CursorCall::RemoveConsumer(consumer) => {
                 let removed = change(Change::RemoveConsumer(consumer.clone())).await;
-                handle.of_named.cache().seen_ms.remove(&(which.born, consumer));
+                handle.of_named.cache().seen_ms.remove(&(which.generation, consumer));
                 removed?
             }
-            CursorCall::Close { born } => handle.close(CursorRef { born, ..which }).await?,
+            CursorCall::Close { generation } => handle.close(CursorRef { generation, ..which }).await?,
         };
         Ok((outcome, Vec::new()))
     }
 
-    async fn claim_here(&self, handle: &Handle, which: CursorRef, claim: Claim, token: u64) -> Result<Outcome> {
+    async fn claim_here(&self, handle: &Handle, which: CursorRef, claim: ClaimRequest, token: u64) -> Result<Outcome> {
         // A consumer that starts again relies on getting all that it owns.
         if claim.terms.own_only {
             handle.confirm().await?;
         }
         let now_ms = self.clock().wall_ms();
         let (messages, next) = match &claim.of {
-            Claimable::Ids(ids) => (self.owned(handle, which, ids, claim.terms.force).await?, None),
-            Claimable::Scan { .. } => {
+            ClaimTarget::Ids(ids) => (self.owned(handle, which, ids, claim.terms.force).await?, None),
+            ClaimTarget::Scan { .. } => {
                 handle.named(which, |cursor, machine| scan(cursor, machine, &claim, token, now_ms))?
             }
         };
 
-        let Claim { consumer, terms, .. } = claim;
+        let ClaimRequest { consumer, terms, .. } = claim;
         if messages.is_empty()
             && handle.named(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
         {
@@ -143,7 +145,7 @@ impl Cursors {
         }
 
         let command = Command::Change(which, Change::Claim(stream::Claim { consumer, token, messages, terms }));
-        let Reply::Claimed(claimed) = handle.of_named.turns.run(command).await? else { return Err(Unserved::Again) };
+        let Reply::Claimed(claimed) = handle.of_named.turns.run(command).await? else { return Err(CallError::Retry) };
         if handle.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
             handle.of_named.has_letters.notify_one();
         }
@@ -174,11 +176,11 @@ fn pending(cursor: &Cursor, query: &PendingQuery, now_ms: i64) -> Vec<stream::Pe
 fn scan(
     cursor: &Cursor,
     machine: &PartitionMachine,
-    claim: &Claim,
+    claim: &ClaimRequest,
     token: u64,
     now_ms: i64,
 ) -> (Vec<Position>, Option<Id>) {
-    let Claimable::Scan { from, count, looks } = claim.of else { return (Vec::new(), None) };
+    let ClaimTarget::Scan { from, count, looks } = claim.of else { return (Vec::new(), None) };
     // A repeated claim gets the messages of its first attempt, so it must not move the scan past others.
     let looks = if cursor.knows(token) { 0 } else { looks };
     let only = claim.terms.own_only.then_some(claim.consumer.as_str());

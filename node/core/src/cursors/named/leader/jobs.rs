@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Result;
-use crate::cursors::{Fit, Page, Take};
-use crate::peer::streams::Unserved;
+use crate::cursors::{ByteLimit, Page, TakeRequest};
+use crate::peer::streams::CallError;
 
 const WAITING_MAX: usize = 4_096;
 /// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
@@ -17,8 +17,8 @@ const TURN_MAX: usize = 512;
 type Responder<T> = oneshot::Sender<Result<T>>;
 
 pub(super) struct Waiting {
-    pub(super) take: Take,
-    pub(super) fit: Option<Fit>,
+    pub(super) take: TakeRequest,
+    pub(super) fit: Option<ByteLimit>,
     pub(super) token: u64,
     pub(super) responder: Responder<Page>,
 }
@@ -43,7 +43,13 @@ impl Turns {
         self.ask(|responder| Job::Run(command, responder)).await
     }
 
-    pub(super) async fn take(&self, which: CursorRef, take: Take, fit: Option<Fit>, token: u64) -> Result<Page> {
+    pub(super) async fn take(
+        &self,
+        which: CursorRef,
+        take: TakeRequest,
+        fit: Option<ByteLimit>,
+        token: u64,
+    ) -> Result<Page> {
         self.ask(|responder| Job::Take(which, Waiting { take, fit, token, responder })).await
     }
 
@@ -57,12 +63,12 @@ impl Turns {
         {
             let mut jobs = self.jobs.lock();
             if jobs.len() >= WAITING_MAX || self.is_over.load(Ordering::Relaxed) {
-                return Err(Unserved::Again);
+                return Err(CallError::Retry);
             }
             jobs.push_back(job(responder));
         }
         self.has_jobs.notify_one();
-        answer.await.unwrap_or(Err(Unserved::Again))
+        answer.await.unwrap_or(Err(CallError::Retry))
     }
 
     pub(super) async fn next(&self) -> Vec<Job> {

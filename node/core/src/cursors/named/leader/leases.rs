@@ -1,21 +1,23 @@
-//! Answers the calls for a cursor with leases. Before a pull the leader sifts unread records through the cursor's
-//! filter, and retires the due messages that cannot be delivered again. Invariant: sifting makes counts exact and
+//! Answers the calls for a cursor with leases. Before a pull the leader runs unread records through the cursor's
+//! filter, and retires the due messages that cannot be delivered again. Invariant: filtering makes counts exact and
 //! takes cheap, but no delivery relies on it, since each take applies the filter again.
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
-use model::stream::{Change, Command, Cursor, CursorRef, CursorView, Id, Receipt, Refusal, Reply, Verdict};
+use model::stream::{
+    Change, Command, Cursor, CursorRef, Id, LeaseVerdict, NamedCursorView, Receipt, Reply, StreamRefusal,
+};
 use tokio::time::Instant;
 
 use super::Result;
 use crate::cursors::page::{PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Delivery, Entry, Handle, Leased, NotPulled, digest};
-use crate::peer::streams::{Outcome, Packed, Pull, Unserved};
+use crate::cursors::{Cursors, Delivery, Handle, Leased, PullError, StreamEntry, digest};
+use crate::peer::streams::{CallError, Outcome, Packed, Pull};
 
-/// How long one call sifts. The gateway's next attempt goes on.
-const SIFTING: Duration = Duration::from_secs(1);
+/// How long one call filters. The gateway's next attempt goes on.
+const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The due messages that a pull looks at, unless it asks for more.
 const RETIRED_MIN: usize = 64;
 
@@ -24,11 +26,11 @@ impl Handle {
     pub(super) fn note_use(&self, cursor: &str, more: Duration) {
         let expiring = self.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(cursor)?;
-            cursor.leases()?.expires_ms.map(|_| which.born)
+            cursor.leases()?.expires_ms.map(|_| which.generation)
         });
-        if let Ok(Some(born)) = expiring {
+        if let Ok(Some(generation)) = expiring {
             let until = Instant::now() + more;
-            self.of_named.cache().used.entry(born).and_modify(|used| *used = until.max(*used)).or_insert(until);
+            self.of_named.cache().used.entry(generation).and_modify(|used| *used = until.max(*used)).or_insert(until);
         }
     }
 
@@ -39,7 +41,7 @@ impl Handle {
         }
         let Reply::Claimed(dead) = self.of_named.turns.run(Command::Change(which, Change::Settle(receipts))).await?
         else {
-            return Err(Unserved::Again);
+            return Err(CallError::Retry);
         };
         if self.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
             self.of_named.has_letters.notify_one();
@@ -48,7 +50,7 @@ impl Handle {
     }
 
     /// Whether a record passes the cursor's filter.
-    pub(super) fn passes(&self, patterns: &[String], entry: &Entry) -> bool {
+    pub(super) fn passes(&self, patterns: &[String], entry: &StreamEntry) -> bool {
         if patterns.is_empty() {
             return true;
         }
@@ -71,7 +73,7 @@ fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterat
 }
 
 /// The next unread offsets of `within` that have a record, and the unread ranges that hold them.
-fn unsifted(cursor: &Cursor, machine: &PartitionMachine, within: Extent) -> (Vec<i64>, Vec<(i64, i64)>) {
+fn unfiltered(cursor: &Cursor, machine: &PartitionMachine, within: Extent) -> (Vec<i64>, Vec<(i64, i64)>) {
     let unread = cursor.unread(within).map(|(from, to)| (from, to.min(within.next))).take_while(|(from, to)| from < to);
     let ranges: Vec<(i64, i64)> = unread.take(PAGE_MAX).collect();
     let present = ranges.iter().flat_map(|(from, to)| machine.stream().present(*from, *to));
@@ -95,7 +97,13 @@ fn without(ranges: &[(i64, i64)], offsets: impl Iterator<Item = i64>, end: i64) 
 impl Cursors {
     /// Skips unread records that the cursor's filter does not pass, until more than `wanted` are known to pass or the
     /// log's present end is reached. Returns that end, which the count of unread messages is true for.
-    pub(super) async fn sift(&self, handle: &Handle, which: CursorRef, wanted: u64, until: Instant) -> Result<i64> {
+    pub(super) async fn apply_filter(
+        &self,
+        handle: &Handle,
+        which: CursorRef,
+        wanted: u64,
+        until: Instant,
+    ) -> Result<i64> {
         let (patterns, end) =
             handle.named(which, |cursor, machine| (cursor.filter().to_vec(), machine.next_offset()))?;
         if patterns.is_empty() {
@@ -103,15 +111,15 @@ impl Cursors {
         }
 
         loop {
-            let sifted = handle.of_named.cache().sifted.get(&which.born).copied().unwrap_or(0);
+            let filtered = handle.of_named.cache().filtered.get(&which.generation).copied().unwrap_or(0);
             let (offsets, ranges) = handle.named(which, |cursor, machine| {
-                let is_enough = cursor.unread_before(sifted, machine.stream(), machine.extent()) > wanted;
-                let within = Extent { start: sifted.max(machine.log_start()), next: end };
-                if is_enough { Default::default() } else { unsifted(cursor, machine, within) }
+                let is_enough = cursor.unread_before(filtered, machine.stream(), machine.extent()) > wanted;
+                let within = Extent { start: filtered.max(machine.log_start()), next: end };
+                if is_enough { Default::default() } else { unfiltered(cursor, machine, within) }
             })?;
             let Some(&(_, ranges_end)) = ranges.last() else { return Ok(end) };
             if Instant::now() >= until {
-                return Err(Unserved::Again);
+                return Err(CallError::Retry);
             }
 
             let fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
@@ -120,33 +128,33 @@ impl Cursors {
             let passing = fetched.entries.iter().filter(|entry| handle.passes(&patterns, entry));
             let skipped = without(&ranges, passing.map(|entry| entry.position.offset), upto);
             if handle.named(which, |cursor, _| cursor.filter() != patterns)? {
-                return Err(Unserved::Again);
+                return Err(CallError::Retry);
             }
             if skipped != Ranges::default() {
                 handle.of_named.turns.run(Command::Change(which, Change::Skip(skipped))).await?;
             }
-            handle.of_named.cache().sifted.insert(which.born, upto);
+            handle.of_named.cache().filtered.insert(which.generation, upto);
             tokio::task::yield_now().await;
         }
     }
 
-    pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<CursorView> {
+    pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<NamedCursorView> {
         // A client waits for as many messages as it is told of, so none that is too old may count.
         let _or_later = Box::pin(self.trim_by_age(handle)).await;
         // A cursor that is too full to skip must still be seen, and closed.
-        let sifted = self.sift(handle, which, PAGE_MAX as u64, Instant::now() + SIFTING).await;
-        let end = sifted.or_else(|error| {
-            let sifted = handle.of_named.cache().sifted.get(&which.born).copied().unwrap_or(0);
+        let filtered = self.apply_filter(handle, which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
+        let end = filtered.or_else(|error| {
+            let filtered = handle.of_named.cache().filtered.get(&which.generation).copied().unwrap_or(0);
             let is_known = |cursor: &Cursor, machine: &PartitionMachine| {
-                cursor.unread_before(sifted, machine.stream(), machine.extent()) > 0
+                cursor.unread_before(filtered, machine.stream(), machine.extent()) > 0
             };
-            if error != Unserved::Again || handle.named(which, is_known)? { Ok(i64::MAX) } else { Err(error) }
+            if error != CallError::Retry || handle.named(which, is_known)? { Ok(i64::MAX) } else { Err(error) }
         })?;
 
         handle.named(which, |cursor, machine| {
             let view = cursor.view(machine.stream(), machine.extent());
             let unread = cursor.unread_before(end, machine.stream(), machine.extent());
-            CursorView { unread: unread.min(view.unread), ..view }
+            NamedCursorView { unread: unread.min(view.unread), ..view }
         })
     }
 
@@ -160,13 +168,14 @@ impl Cursors {
         let Pull { take, fit, note } = pull;
         let now_ms = self.clock().wall_ms();
         let (is_as_known, retired) = handle.named(which, |cursor, machine| {
-            let is_as_known = cursor.leases().is_some_and(|leases| digest(&[leases.note.as_bytes()]) == note);
+            let is_as_known =
+                cursor.leases().is_some_and(|leases| digest(&[leases.protocol_config.as_bytes()]) == note);
             // A repeated pull must get the messages of its first attempt.
             let count = if cursor.knows(token) { 0 } else { take.count.clamp(RETIRED_MIN, PAGE_MAX) };
             (is_as_known, retired(cursor, machine, now_ms, count))
         })?;
         if !is_as_known {
-            return Err(NotPulled::Reconfigured.into());
+            return Err(PullError::Reconfigured.into());
         }
 
         if !retired.is_empty() {
@@ -174,14 +183,17 @@ impl Cursors {
             return Ok((Outcome::Pulled(Packed { left: 1, ..Packed::default() }, leased), Vec::new()));
         }
 
-        let end = match self.sift(handle, which, take.count.min(PAGE_MAX) as u64, Instant::now() + SIFTING).await {
+        let end = match self
+            .apply_filter(handle, which, take.count.min(PAGE_MAX) as u64, Instant::now() + FILTER_TIMEOUT)
+            .await
+        {
             // Only delivering the due messages again can make room.
-            Err(Unserved::Refused(Refusal::LogFull | Refusal::CursorFull)) => i64::MAX,
+            Err(CallError::Refused(StreamRefusal::LogFull | StreamRefusal::CursorFull)) => i64::MAX,
             end => end?,
         };
         let mut page = handle.of_named.turns.take(which, take, Some(fit), token).await?;
         let leased = handle.named(which, |cursor, machine| {
-            let delivery = |entry: &Entry| {
+            let delivery = |entry: &StreamEntry| {
                 let offset = entry.position.offset;
                 Some(Delivery { count: cursor.leased(offset)?.1.deliveries, sequence: cursor.lease(offset)?.sequence })
             };
@@ -202,7 +214,7 @@ fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usiz
     let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
     spent
         .chain(orphans(cursor, machine).take(count).filter_map(|offset| cursor.leased(offset)))
-        .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict: Verdict::Retire })
+        .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict: LeaseVerdict::Retire })
         .collect()
 }
 

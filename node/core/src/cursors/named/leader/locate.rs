@@ -4,20 +4,20 @@ use model::record::BatchFacts;
 use model::stream::{self, Id, Place, Position};
 
 use super::Result;
-use crate::cursors::{Cursors, Handle, Mark, Start};
+use crate::cursors::{CursorStart, Cursors, Handle, RangeBound};
 use crate::log::{Step, StoredBatch};
 use crate::peer::queues::SeekTo;
-use crate::peer::streams::Unserved;
+use crate::peer::streams::CallError;
 
 impl Cursors {
     /// The offset of a mark, from the log start to the log's end.
-    pub(super) async fn locate(&self, handle: &Handle, mark: Mark) -> Result<i64> {
+    pub(super) async fn locate(&self, handle: &Handle, mark: RangeBound) -> Result<i64> {
         let position = match mark {
-            Mark::Offset(offset) => SeekTo::Offset(offset),
-            Mark::TimeMs(time) => SeekTo::TimeMs(time),
-            Mark::Id(id) => return self.locate_id(handle, id).await,
+            RangeBound::Offset(offset) => SeekTo::Offset(offset),
+            RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
+            RangeBound::Id(id) => return self.locate_id(handle, id).await,
         };
-        self.0.log.offset_of(&handle.local, position).await.map_err(|_| Unserved::Again)
+        self.0.log.offset_of(&handle.local, position).await.map_err(|_| CallError::Retry)
     }
 
     async fn locate_id(&self, handle: &Handle, id: Id) -> Result<i64> {
@@ -48,7 +48,7 @@ impl Cursors {
             found = first.clamp(from, to);
             Step::Stop
         };
-        self.0.log.scan_kept(&handle.local, from, applied, 0, look).await.map_err(|_| Unserved::Again)?;
+        self.0.log.scan_kept(&handle.local, from, applied, 0, look).await.map_err(|_| CallError::Retry)?;
         Ok(found)
     }
 
@@ -70,13 +70,13 @@ impl Cursors {
         Ok(found)
     }
 
-    pub(super) async fn start_at(&self, handle: &Handle, start: Start) -> Result<stream::Start> {
+    pub(super) async fn start_at(&self, handle: &Handle, start: CursorStart) -> Result<stream::Start> {
         Ok(match start {
-            Start::After { id, read } => {
-                stream::Start { offset: self.locate(handle, Mark::after(id)).await?, after: id, read }
+            CursorStart::After { id, read } => {
+                stream::Start { offset: self.locate(handle, RangeBound::after(id)).await?, after: id, read }
             }
-            Start::Offset(offset) => {
-                let offset = self.locate(handle, Mark::Offset(offset)).await?;
+            CursorStart::Offset(offset) => {
+                let offset = self.locate(handle, RangeBound::Offset(offset)).await?;
                 let after = self.position(handle, offset - 1).await?.map_or(Id::ZERO, |previous| previous.id);
                 stream::Start { offset, after, read: None }
             }

@@ -1,5 +1,6 @@
-//! What the leader of a log does unasked: gives a stream its rules, trims it by age, closes cursors that nobody uses,
-//! sifts for those with a filter, and offers those that push. A log that needs none of this costs nothing.
+//! What the leader of a log does unasked: gives a stream its limits, trims it by age, closes unused cursors, advances
+//! filtered cursors, and announces push consumers to the nodes of their subscribers. A log that needs none of this
+//! costs nothing.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,16 +8,16 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::named::Named;
-use model::stream::{Command, CursorRef, Until};
+use model::stream::{Command, CursorRef, RetentionPolicy};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Result;
-use crate::cursors::{Cursors, Handle, Mark};
-use crate::peer::streams::Unserved;
-use crate::peer::subjects::{Interest, Role, Source};
+use crate::cursors::{Cursors, Handle, RangeBound};
+use crate::peer::streams::CallError;
+use crate::peer::subjects::{Interest, PushConsumer, Role};
 
-/// The least time between two rounds, unless a cursor comes or goes; and the most that a round sifts.
+/// The least time between two rounds, unless a cursor comes or goes; and the most that a round filters.
 const REST: Duration = Duration::from_millis(250);
 /// The most time between two rounds, since the wall clock may be set.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -59,8 +60,11 @@ impl Handle {
         let offers = self.machine(|machine| {
             let pushing = machine.stream().cursors().filter_map(|(which, cursor)| {
                 let subject = cursor.leases()?.pushes_to.clone()?;
-                let source =
-                    Source { stream: self.queue.name.clone(), cursor: cursor.name().to_owned(), born: which.born };
+                let source = PushConsumer {
+                    stream: self.queue.name.clone(),
+                    cursor: cursor.name().to_owned(),
+                    generation: which.generation,
+                };
                 Some(Interest { vhost: self.queue.vhost.clone(), subject, role: Role::Source(source) })
             });
             pushing.collect()
@@ -82,7 +86,7 @@ impl Handle {
 
         let mut pause = PAUSE_MAX;
         for (which, after, busy) in expiring {
-            let used = *self.of_named.cache().used.entry(which.born).or_insert_with(Instant::now);
+            let used = *self.of_named.cache().used.entry(which.generation).or_insert_with(Instant::now);
             match (used + after).saturating_duration_since(Instant::now()).max(busy) {
                 Duration::ZERO => drop(self.close(which).await?),
                 left => pause = pause.min(left),
@@ -91,16 +95,16 @@ impl Handle {
         Ok(pause)
     }
 
-    /// The cursors with leases. What the leader recalls of closed ones is dropped.
+    /// The cursors with leases. What the leader has cached of closed ones is dropped.
     fn leasing(&self) -> Vec<CursorRef> {
         let leasing = self.machine(|machine| {
             machine.stream().cursors().filter(|(_, cursor)| cursor.leases().is_some()).map(|(which, _)| which).collect()
         });
         let leasing: Vec<CursorRef> = leasing.unwrap_or_default();
-        let born: BTreeSet<u64> = leasing.iter().map(|which| which.born).collect();
-        let mut recall = self.of_named.cache();
-        recall.used.retain(|of, _| born.contains(of));
-        recall.sifted.retain(|of, _| born.contains(of));
+        let generation: BTreeSet<u64> = leasing.iter().map(|which| which.generation).collect();
+        let mut cache = self.of_named.cache();
+        cache.used.retain(|of, _| generation.contains(of));
+        cache.filtered.retain(|of, _| generation.contains(of));
         leasing
     }
 }
@@ -111,13 +115,13 @@ impl Cursors {
     }
 
     /// Never returns. The leader wakes this loop when it opens, and so does a change of rules or cursors.
-    pub(in crate::cursors) async fn do_chores(self, handle: Arc<Handle>) {
+    pub(in crate::cursors) async fn maintain(self, handle: Arc<Handle>) {
         let mut offered = Offered { all: &self.0.offers, log: handle.local.group(), own: Arc::default() };
         let mut news = handle.local.news();
         loop {
             let is_leading = handle.open.load(Ordering::Acquire);
             offered.replace(if is_leading { handle.offers() } else { BTreeSet::new() });
-            let round = if is_leading { Box::pin(self.round_of_chores(&handle)).await } else { Ok(None) };
+            let round = if is_leading { Box::pin(self.maintenance_round(&handle)).await } else { Ok(None) };
 
             let due = async {
                 match round {
@@ -137,23 +141,23 @@ impl Cursors {
         }
     }
 
-    /// Returns when the next round is due if the log stays as it is; `None` if the log has no chores.
-    async fn round_of_chores(&self, handle: &Handle) -> Result<Option<Duration>> {
+    /// Returns when the next round is due if the log stays as it is; `None` if the log needs no maintenance.
+    async fn maintenance_round(&self, handle: &Handle) -> Result<Option<Duration>> {
         self.give_rules(handle).await?;
-        let keeping = self.image().subject_stream(&handle.queue).map(|stream| stream.keeping).unwrap_or_default();
+        let limits = self.image().subject_stream(&handle.queue).map(|stream| stream.limits).unwrap_or_default();
         let mut leasing = handle.leasing();
-        if leasing.is_empty() && keeping.age_ms.is_none() {
+        if leasing.is_empty() && limits.age_ms.is_none() {
             return Ok(None);
         }
 
         let mut pause = handle.expire(self.clock().wall_ms()).await?.min(self.trim_by_age(handle).await?);
 
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
-        let wanted = if keeping.until == Until::Unwanted { u64::MAX } else { 0 };
+        let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
         let until = Instant::now() + REST;
-        leasing.sort_by_cached_key(|which| handle.of_named.cache().sifted.get(&which.born).copied());
+        leasing.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(&which.generation).copied());
         for which in leasing {
-            if self.sift(handle, which, wanted, until).await.is_err() {
+            if self.apply_filter(handle, which, wanted, until).await.is_err() {
                 pause = REST;
             }
         }
@@ -162,9 +166,9 @@ impl Cursors {
 
     /// The rules that the image has for the stream, if they are newer than the log's.
     pub(in crate::cursors) fn newer_rules(&self, handle: &Handle) -> Option<Command> {
-        let keeping = self.image.borrow().subject_stream(&handle.queue)?.keeping;
-        let version = handle.machine(|machine| machine.stream().keeping().version).ok()?;
-        (version < keeping.version).then_some(Command::Keep(Named(keeping)))
+        let limits = self.image.borrow().subject_stream(&handle.queue)?.limits;
+        let version = handle.machine(|machine| machine.stream().limits().version).ok()?;
+        (version < limits.version).then_some(Command::Keep(Named(limits)))
     }
 
     pub(in crate::cursors) async fn give_rules(&self, handle: &Handle) -> Result<()> {
@@ -176,10 +180,10 @@ impl Cursors {
 
     /// Returns when the oldest record that stays will be too old.
     pub(super) async fn trim_by_age(&self, handle: &Handle) -> Result<Duration> {
-        let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.keeping.age_ms);
+        let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.limits.age_ms);
         let Some(age_ms) = age_ms else { return Ok(PAUSE_MAX) };
         let start = handle.machine(|machine| machine.log_start())?;
-        let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, start).await.map_err(|_| Unserved::Again)? else {
+        let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, start).await.map_err(|_| CallError::Retry)? else {
             return Ok(PAUSE_MAX);
         };
         let kept_ms = self.clock().wall_ms().saturating_sub(age_ms);
@@ -188,7 +192,7 @@ impl Cursors {
         }
 
         let needed = handle.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
-        let before = self.locate(handle, Mark::TimeMs(kept_ms)).await?.min(needed);
+        let before = self.locate(handle, RangeBound::TimeMs(kept_ms)).await?.min(needed);
         if before <= start {
             return Ok(PAUSE_MAX);
         }

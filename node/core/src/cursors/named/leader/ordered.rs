@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Result;
 use crate::cursors::keys::Share;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::Unserved;
+use crate::peer::streams::CallError;
 
 /// A window that no take has used for this long returns its share of the node's budget.
 pub(super) const UNUSED: Duration = Duration::from_secs(60);
@@ -133,7 +133,7 @@ impl Cursors {
         })?;
 
         if let Some(((by, wanted), window)) = next.zip(windows.of(which)) {
-            window.learn(self.read_keys(&handle.local, &by, wanted).await.map_err(|_| Unserved::Again)?);
+            window.learn(self.read_keys(&handle.local, &by, wanted).await.map_err(|_| CallError::Retry)?);
         }
         Ok(())
     }

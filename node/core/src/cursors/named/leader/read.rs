@@ -5,11 +5,11 @@ use model::subject;
 
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Handle, Mark, Page, Span, digest};
-use crate::peer::streams::Unserved;
+use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange, digest};
+use crate::peer::streams::CallError;
 
 impl Cursors {
-    pub(super) async fn read_here(&self, handle: &Handle, span: Span) -> Result<Page> {
+    pub(super) async fn read_here(&self, handle: &Handle, span: ReadRange) -> Result<Page> {
         if span.confirmed {
             handle.confirm().await?;
         }
@@ -38,13 +38,13 @@ impl Cursors {
     }
 
     /// The index knows the records of a subject. For a wildcard, and without an index, a page of all records is read.
-    pub(super) async fn search_here(&self, handle: &Handle, span: Span, pattern: &str) -> Result<Page> {
+    pub(super) async fn search_here(&self, handle: &Handle, span: ReadRange, pattern: &str) -> Result<Page> {
         if span.confirmed {
             handle.confirm().await?;
         }
         let seen = handle.machine(seen)?;
         // The end is open, or a key whose record is just being replaced would seem to have none.
-        let end = if span.to == Mark::END { i64::MAX } else { self.locate(handle, span.to).await? };
+        let end = if span.to == RangeBound::END { i64::MAX } else { self.locate(handle, span.to).await? };
         let within = self.locate(handle, span.from).await?..end;
         let key = Some(digest(&[pattern.as_bytes()])).filter(|_| !subject::has_wildcard(pattern));
         let known: Option<Vec<i64>> = handle.machine(|machine| {
@@ -54,7 +54,7 @@ impl Cursors {
         })?;
 
         let Some(mut offsets) = known else {
-            let mut page = self.read_here(handle, Span { confirmed: false, ..span }).await?;
+            let mut page = self.read_here(handle, ReadRange { confirmed: false, ..span }).await?;
             page.entries.retain(|entry| subject::matches(pattern, &entry.subject(&handle.queue.name)));
             return Ok(page);
         };
@@ -67,7 +67,7 @@ impl Cursors {
                 offsets.truncate(offsets.len().div_ceil(2));
             } else if entries.len() < offsets.len() {
                 // A record was replaced during the read, and its successor must not be missed.
-                return Err(Unserved::Again);
+                return Err(CallError::Retry);
             } else {
                 let rest = if span.backwards { within.start..last } else { last + 1..within.end };
                 return Ok(Page { entries, rest, left: 1, seen });

@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Cursor, CursorRef, Refusal, Reply};
+use model::stream::{self, Change, Command, Cursor, CursorRef, Reply, StreamRefusal};
 
 use super::jobs::Waiting;
 use super::ordered::{self, Windows};
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Entry, Fit, Handle, NotPulled, Page, Seen, Take};
-use crate::peer::streams::Unserved;
+use crate::cursors::{ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
+use crate::peer::streams::CallError;
 
 pub(super) struct Planned {
     which: CursorRef,
     waiting: Waiting,
-    entries: Vec<Entry>,
+    entries: Vec<StreamEntry>,
     skipped: Ranges,
-    seen: Seen,
+    seen: ReadWatermark,
     /// The plan has left messages that could be handed out.
     has_more: bool,
 }
@@ -36,13 +36,13 @@ struct Unread {
 
 impl Planned {
     pub(super) fn command(&self) -> Command {
-        let Waiting { take: Take { consumer, .. }, token, .. } = &self.waiting;
+        let Waiting { take: TakeRequest { consumer, .. }, token, .. } = &self.waiting;
         let messages = self.entries.iter().map(|entry| entry.position).collect();
         let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
         Command::Change(self.which, Change::Take(take))
     }
 
-    fn page(&self, entries: Vec<Entry>) -> Page {
+    fn page(&self, entries: Vec<StreamEntry>) -> Page {
         // A take that has lost its messages to a trim looks again.
         let left = self.has_more || (entries.is_empty() && !self.entries.is_empty());
         Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
@@ -51,12 +51,12 @@ impl Planned {
 
 impl Waiting {
     /// How many of the first entries the take gets.
-    fn share_of(&self, entries: &VecDeque<Entry>) -> usize {
+    fn share_of(&self, entries: &VecDeque<StreamEntry>) -> usize {
         let count = self.take.count.max(1).min(entries.len());
-        let Some(Fit { bytes, overhead, is_strict }) = self.fit else { return count };
+        let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
 
         let mut taken = 0;
-        let fitting = entries.iter().take(count).take_while(|Entry { record, .. }| {
+        let fitting = entries.iter().take(count).take_while(|StreamEntry { record, .. }| {
             let body = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
             taken += overhead + body + record.headers.bytes() + 2 * record.headers.len();
             taken <= bytes
@@ -159,12 +159,12 @@ impl Cursors {
         let mut left = VecDeque::from(fetched.entries);
         let mut planned = Vec::new();
         for waiting in takes {
-            let entries: Vec<Entry> = left.drain(..waiting.share_of(&left)).collect();
+            let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left)).collect();
             if entries.is_empty()
                 && !left.is_empty()
                 && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
             {
-                let _gone = waiting.responder.send(Err(NotPulled::TooLarge.into()));
+                let _gone = waiting.responder.send(Err(PullError::TooLarge.into()));
                 continue;
             }
             let is_known =
@@ -189,7 +189,7 @@ impl Cursors {
         &self,
         handle: &Handle,
         mut planned: Planned,
-        reply: std::result::Result<Reply, Refusal>,
+        reply: std::result::Result<Reply, StreamRefusal>,
     ) {
         let entries = match reply {
             Ok(Reply::Claimed(taken))
@@ -202,7 +202,7 @@ impl Cursors {
                 let offsets: Vec<i64> = taken.messages.iter().map(|message| message.offset).collect();
                 self.entries(&handle.local, &offsets, usize::MAX).await.map(|fetched| fetched.entries)
             }
-            Ok(Reply::Changed(_)) => Err(Unserved::Again),
+            Ok(Reply::Changed(_)) => Err(CallError::Retry),
             Err(refusal) => Err(refusal.into()),
         };
         let page = entries.map(|entries| planned.page(entries));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::command::{Payload, Tag};
 use model::named::Named;
-use model::stream::{Batch, Change, Command, CursorRef, Refusal, Reply, Rules};
+use model::stream::{Batch, Change, Command, CursorRef, Reply, Rules, StreamRefusal};
 use tokio::time::sleep;
 
 use super::jobs::{Job, Waiting};
@@ -13,7 +13,7 @@ use super::ordered::{UNUSED, Windows};
 use super::takes::Planned;
 use crate::cursors::handle::commit;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::Unserved;
+use crate::peer::streams::CallError;
 
 impl Cursors {
     /// Never returns. A job that is dropped tells its caller to ask again.
@@ -73,10 +73,10 @@ impl Cursors {
         }
 
         commands.iter().for_each(|command| windows.expect(handle, command));
-        let makes_chores = |command: &Command| {
+        let changes_maintenance = |command: &Command| {
             matches!(command, Command::Open { .. } | Command::Change(_, Change::Close | Change::Configure(_)))
         };
-        let needs_maintenance = commands.iter().any(makes_chores);
+        let needs_maintenance = commands.iter().any(changes_maintenance);
         let Some(replies) = self.propose(handle, commands).await else { return windows.clear() };
         if needs_maintenance {
             handle.of_named.needs_maintenance.notify_one();
@@ -85,7 +85,7 @@ impl Cursors {
         let mut replies = replies.into_iter();
         let taken: Vec<_> = planned.into_iter().zip(&mut replies).collect();
         for (responder, reply) in responders.into_iter().zip(replies) {
-            let _gone = responder.send(reply.map_err(Unserved::Refused));
+            let _gone = responder.send(reply.map_err(CallError::Refused));
         }
         for (planned, reply) in taken {
             self.answer(handle, planned, reply).await;
@@ -93,7 +93,7 @@ impl Cursors {
     }
 
     /// `None` if the commands may not be committed.
-    async fn propose(&self, handle: &Handle, commands: Vec<Command>) -> Option<Vec<Result<Reply, Refusal>>> {
+    async fn propose(&self, handle: &Handle, commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
         let body = storage::codec::encode(&Batch(commands));
         match commit(handle.local.raft(), Payload::command(Tag::StreamBatch, self.clock().wall_ms(), body)).await {
             Ok(model::Reply::Stream(replies)) => Some(replies),
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn changes_of_rules_in_one_entry_add_up_for_each_cursor() {
-        let [one, other] = [1, 2].map(|number| CursorRef { number, born: 9 });
+        let [one, other] = [1, 2].map(|number| CursorRef { number, generation: 9 });
         let stored = Rules { dead_letter_topic: Some("dead".to_owned()), ..Rules::default() };
         let mut entry = Vec::new();
         for (which, name, value) in [(one, "pins", "true"), (other, "delivery.limit", "5"), (one, "ordered.by", "key")]

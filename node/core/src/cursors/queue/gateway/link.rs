@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 pub use self::subscription::Subscription;
 use self::subscription::pump;
-use super::PATIENCE;
+use super::LEADER_TIMEOUT;
 use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, bytes_of};
 use crate::cursors::Cursors;
 use crate::cursors::queue::standing;
@@ -32,7 +32,7 @@ use crate::peer::link::Failure;
 use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
 
 /// The pauses between attempts to reach a leader. A new queue has a leader within milliseconds.
-pub(in crate::cursors) const PAUSES: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
+pub(in crate::cursors) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
 /// How often a link with consumers checks for a new leader.
 const LEADER_CHECK: Duration = Duration::from_millis(200);
 /// How often the full list of consumers is resent: the leader may have given up on this node meanwhile.
@@ -81,7 +81,7 @@ impl InFlight {
             linger: Linger::new(Patience::GATEWAY),
             settles: 0,
             again_at: now,
-            pauses: PAUSES,
+            pauses: BACKOFF,
             reminded: now,
         }
     }
@@ -269,7 +269,7 @@ impl Link {
             self.get_all(&mut state, leader, in_flight);
         }
         if !state.settle_doubts(leadership.term, now) {
-            return Some(now + PAUSES.longest());
+            return Some(now + BACKOFF.longest());
         }
         if in_flight.publishing.is_none() && state.publish_bytes() > 0 {
             if state.publish_bytes() < in_flight.linger.wanted(now) {
@@ -282,7 +282,7 @@ impl Link {
 
     /// Fails the publishes that have waited too long.
     fn expire(&self, state: &mut State, now: Instant) {
-        let expired = state.take_expired(now, PATIENCE);
+        let expired = state.take_expired(now, LEADER_TIMEOUT);
         let lost = expired.iter().filter(|waiting| waiting.message.unconfirmed).count();
         if lost > 0 {
             tracing::warn!(
@@ -293,7 +293,7 @@ impl Link {
         }
 
         for waiting in expired {
-            let reason = format!("no leader of the queue took the message within {} s", PATIENCE.as_secs());
+            let reason = format!("no leader of the queue took the message within {} s", LEADER_TIMEOUT.as_secs());
             let _gone = waiting.responder.send(Err(PublishError::Unavailable(reason)));
         }
     }
@@ -368,7 +368,7 @@ impl Link {
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
             let late = || Failure::Broken("the queue's leader does not answer in time".to_owned());
-            let answer = timeout(PATIENCE, answer).await.unwrap_or_else(|_elapsed| Err(late()));
+            let answer = timeout(LEADER_TIMEOUT, answer).await.unwrap_or_else(|_elapsed| Err(late()));
             Completed::Published(waiting, term, answer)
         }));
     }

@@ -114,7 +114,7 @@ impl Handle {
         let not_before = delay.map(|delay| now_ms.saturating_add(delay));
         let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
         let window = options.key.filter(|_| letter.is_none()).and_then(|_| match id {
-            Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().keeping().window_ms),
+            Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().limits().window_ms),
             _ => arguments.dedup_ms.or(id.map(|_| DEDUP_MS)),
         });
         let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });

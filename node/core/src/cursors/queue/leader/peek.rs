@@ -5,7 +5,7 @@ use model::cursor::ackset::{AckSet, State};
 use super::Now;
 use super::deliveries::Deliveries;
 use crate::peer::queues::{PeekState, Peeked};
-use crate::peer::tools::{CursorView, MessageView, StateCounts, Stretch};
+use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 
 /// The most stretches of a strip from the floor on.
 const STRETCHES: i64 = 80;
@@ -22,7 +22,7 @@ impl Deliveries {
     }
 
     /// Like `peek`, with the holders and the strip; without records.
-    pub(super) fn view(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> CursorView {
+    pub(super) fn view(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> QueueCursorView {
         let State { start, floor, next, .. } = *cursor.state();
         let length = ((next - floor + STRETCHES - 1) / STRETCHES).max(1);
 
@@ -37,7 +37,7 @@ impl Deliveries {
         }
 
         let message = |peeked: Peeked| MessageView { peeked, holder: self.holder(peeked.offset), record: None };
-        CursorView {
+        QueueCursorView {
             start,
             strip,
             messages: self.peek(cursor, from.min(next), count, now).into_iter().map(message).collect(),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
-use model::cursor::ackset::{Command, Config, Ranges, Refusal, Reply, Settlement, Verdict};
+use model::cursor::ackset::{AckSetRefusal, Command, Config, Ranges, Reply, Settlement, Verdict};
 use model::cursor::{Batch, CursorCommand, CursorRefusal};
 use model::planted::{self, Bug};
 use raft::ProposeError;
@@ -225,7 +225,7 @@ impl PendingCommit {
         let mut refused = PendingCommit::default();
         if let Some(Ok(Reply::Settled(each))) = replies.last() {
             let mut each = each.iter();
-            let full = |_: &mut (Verdict, BTreeSet<i64>)| matches!(each.next(), Some(Err(Refusal::Full)));
+            let full = |_: &mut (Verdict, BTreeSet<i64>)| matches!(each.next(), Some(Err(AckSetRefusal::Full)));
             for (verdict, offsets) in self.settlements.extract_if(.., full) {
                 offsets.into_iter().for_each(|offset| refused.settle(offset, verdict));
             }
@@ -349,7 +349,7 @@ mod tests {
         let mut pending = PendingCommit::default();
         pending.settle(3, Verdict::Accept);
         pending.settle(5, Verdict::Expire);
-        let replies = vec![Ok(Reply::Settled(vec![Ok(1), Err(Refusal::Full)]))];
+        let replies = vec![Ok(Reply::Settled(vec![Ok(1), Err(AckSetRefusal::Full)]))];
         let Decided::Committed { ranges, refused, .. } = pending.committed(replies, 1) else {
             panic!("it is committed")
         };

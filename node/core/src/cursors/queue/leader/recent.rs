@@ -1,7 +1,7 @@
 //! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the
 //! next leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
-//! `gateway::PATIENCE`. Records that look too old are read only once a writer asks for an id, so an idle log costs no
-//! read and a stream relies on no clock.
+//! `gateway::LEADER_TIMEOUT`. Records that look too old are read only once a writer asks for an id, so an idle log
+//! costs no read and a stream relies on no clock.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use model::stream::Position;
 use tokio::time::Instant;
 
 use crate::cursors::Cursors;
-use crate::cursors::queue::gateway::PATIENCE;
+use crate::cursors::queue::gateway::LEADER_TIMEOUT;
 use crate::router::LocalPartition;
 
 /// Records that are read in all, and in one read.
@@ -109,7 +109,7 @@ pub(in crate::cursors) fn is_marked(batch: &[u8]) -> bool {
 
 /// Reads the part of the log's tail that is young enough to be resent, by this node's clock.
 pub(in crate::cursors) async fn read(cursors: Cursors, local: Arc<LocalPartition>) -> Recent {
-    let patience_ms = i64::try_from(PATIENCE.as_millis()).unwrap_or(i64::MAX);
+    let patience_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
     let oldest_ms = cursors.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
     let tail = local.raft().partition(|machine| {
         let end = machine.high_watermark();
@@ -117,7 +117,7 @@ pub(in crate::cursors) async fn read(cursors: Cursors, local: Arc<LocalPartition
     });
     let (unread, has_young) = tail.unwrap_or_default();
 
-    let until = Some(Instant::now() + PATIENCE + Duration::from_secs(5));
+    let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
     let recent = Recent { marks: BTreeMap::new(), until, unread };
     if has_young { recent.read_back(cursors, local, oldest_ms).await } else { recent }
 }
@@ -141,7 +141,7 @@ mod tests {
         let marked = |timestamp, number| {
             sample_batch(&BatchFacts { producer_epoch: 3, base_sequence: number, ..sample_facts(1, timestamp) }, 9)
         };
-        let mut recent = Recent { until: Some(Instant::now() + PATIENCE), ..Recent::default() };
+        let mut recent = Recent { until: Some(Instant::now() + LEADER_TIMEOUT), ..Recent::default() };
         let unmarked = sample_batch(&sample_facts(1, 5), 9);
         let position = Position { offset: 3, id: model::stream::Id { ms: 5, seq: 4 } };
         for batch in [marked(5, 7), unmarked.clone()] {
@@ -153,7 +153,7 @@ mod tests {
         );
         assert_eq!(recent.find(&unmarked), None, "two that are alike are two");
         assert!(!recent.is_over());
-        tokio::time::advance(PATIENCE).await;
+        tokio::time::advance(LEADER_TIMEOUT).await;
         assert!(recent.is_over());
     }
 

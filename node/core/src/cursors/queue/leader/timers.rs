@@ -39,7 +39,7 @@ impl Timers {
         Self {
             propose_at: now,
             letters_at: now,
-            letters_pauses: letters::PAUSES,
+            letters_pauses: letters::BACKOFF,
             gateways_checked: now,
             sources_checked: now,
             led: now,

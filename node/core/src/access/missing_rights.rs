@@ -14,7 +14,7 @@ use crate::peer::security::Lack;
 const LACKS_MAX: usize = 4_000;
 
 #[derive(Default)]
-pub(super) struct Lacks(Mutex<Listed>);
+pub(super) struct MissingRights(Mutex<Listed>);
 
 #[derive(Default)]
 struct Listed {
@@ -22,7 +22,7 @@ struct Listed {
     has_forgotten: bool,
 }
 
-impl Lacks {
+impl MissingRights {
     pub(super) fn list(&self) -> Vec<Lack> {
         self.0.lock().by_user.values().cloned().collect()
     }
@@ -37,11 +37,11 @@ impl Lacks {
 }
 
 impl Access {
-    /// A caller without a login is among the visitors instead.
+    /// Skips a caller without a login, which is listed as an insecure client.
     pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'static>) {
         let Principal::User { name, .. } = &caller.principal else { return };
         let key = (name.clone(), as_one(right.clone()));
-        let mut listed = self.0.lacks.0.lock();
+        let mut listed = self.0.missing_rights.0.lock();
         let times = listed.by_user.get(&key).map_or(0, |lack| lack.times) + 1;
         let address = caller.address.ip().to_canonical();
         let lack = Lack { user: name.clone(), address, right: key.1.clone(), times, last_ms: self.clock().wall_ms() };

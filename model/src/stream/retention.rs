@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, Stream, Unmet};
+use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, UnmetCondition};
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -12,7 +12,7 @@ use crate::planted::{self, Bug};
 /// The rules of a stream. A limit of `None` is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Keeping {
+pub struct StreamLimits {
     /// Counts the changes from 1 on, so that a leader with an old image cannot bring back old limits. 0 without rules.
     pub version: u64,
     pub messages: Option<u64>,
@@ -24,7 +24,8 @@ pub struct Keeping {
     /// How long a deduplication key is known.
     pub window_ms: i64,
     pub discard: Discard,
-    pub until: Until,
+    #[serde(rename = "until")]
+    pub retention: RetentionPolicy,
     /// Every record must come with the digest of its key.
     pub is_indexed: bool,
     pub is_sealed: bool,
@@ -42,88 +43,93 @@ pub enum Discard {
 
 /// How long a record stays, unless a limit takes it sooner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Until {
+pub enum RetentionPolicy {
     #[default]
     Limits,
     /// Until a cursor with leases acknowledges it: a work queue.
-    Accepted,
+    #[serde(rename = "Accepted")]
+    WorkQueue,
     /// Until it is unread, pending or dead in no cursor.
-    Unwanted,
+    #[serde(rename = "Unwanted")]
+    Interest,
 }
 
-impl Keeping {
+impl StreamLimits {
     /// Whether a record that the log start passes unread may be lost to its cursor. Otherwise it was replaced, or was
     /// meant for another cursor.
     pub(super) fn can_lose(&self) -> bool {
         let has_limit = self.discard == Discard::Old && self.messages.or(self.bytes).is_some();
-        has_limit || self.age_ms.is_some() || (self.until == Until::Limits && !self.is_indexed)
+        has_limit || self.age_ms.is_some() || (self.retention == RetentionPolicy::Limits && !self.is_indexed)
     }
 }
 
-impl Stream {
-    pub fn keeping(&self) -> Keeping {
-        self.keeping
+impl StreamState {
+    pub fn limits(&self) -> StreamLimits {
+        self.limits
     }
 
     /// Takes newer rules, and removes what they do not keep but for the beginning of the log.
-    pub(crate) fn keep(&mut self, keeping: Keeping, extent: Extent) {
-        if keeping.version <= self.keeping.version {
+    pub(crate) fn keep(&mut self, limits: StreamLimits, extent: Extent) {
+        if limits.version <= self.limits.version {
             return;
         }
         self.begin(extent);
-        let before = std::mem::replace(&mut self.keeping, keeping);
+        let before = std::mem::replace(&mut self.limits, limits);
         self.touched.insert(Key::Keeping);
 
-        if let Some(max) = keeping.per_key.filter(|_| keeping.per_key != before.per_key) {
+        if let Some(max) = limits.per_key.filter(|_| limits.per_key != before.per_key) {
             let surplus = self.index.by_key.values().flat_map(|offsets| offsets.iter().rev().skip(max as usize));
             for offset in surplus.copied().collect::<Vec<_>>() {
                 self.erase(offset, offset + 1);
             }
         }
-        if keeping.until == Until::Unwanted {
+        if limits.retention == RetentionPolicy::Interest {
             self.erase_unwanted(&[(extent.start, extent.next)], extent);
         }
     }
 
     /// Checks a batch against the rules and against its writer's condition.
-    pub(crate) fn admit(&self, batch: Block, condition: &Condition, extent: Extent) -> Result<(), Unmet> {
-        let Keeping { messages, bytes, discard, is_indexed, is_sealed, .. } = self.keeping;
+    pub(crate) fn admit(&self, batch: Block, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
+        let StreamLimits { messages, bytes, discard, is_indexed, is_sealed, .. } = self.limits;
         if is_sealed {
-            return Err(Unmet::Sealed);
+            return Err(UnmetCondition::Sealed);
         }
         if is_indexed && condition.key.is_none() {
-            return Err(Unmet::NeedsKey);
+            return Err(UnmetCondition::NeedsKey);
         }
         self.check_expected(condition, extent)?;
 
         let replaced = self.replaced(condition);
         if discard == Discard::NewPerKey && condition.replaces == Replaces::Nothing && !replaced.is_empty() {
-            return Err(Unmet::PerKeyMax);
+            return Err(UnmetCondition::PerKeyMax);
         }
         let refuses = discard != Discard::Old && condition.replaces != Replaces::All;
         let length = || self.count(extent.start, extent.next).saturating_sub(replaced.len() as u64);
         if refuses && messages.is_some_and(|max| length() + batch.records > max) {
-            return Err(Unmet::MessagesMax);
+            return Err(UnmetCondition::MessagesMax);
         }
         let freed: u64 = replaced.iter().map(|offset| self.index.by_offset[offset].bytes).sum();
         let staying = if refuses { self.sizes.total.saturating_sub(freed) } else { 0 };
         if bytes.is_some_and(|max| staying + batch.bytes > max) {
-            return Err(Unmet::BytesMax);
+            return Err(UnmetCondition::BytesMax);
         }
 
         let spare = if replaced.is_empty() { limits::STREAM_BYTES_SPARE } else { 0 };
-        if self.keeping.version > 0 && self.own_bytes() + spare >= limits::STREAM_BYTES_MAX {
-            return Err(Unmet::KeysMax);
+        if self.limits.version > 0 && self.own_bytes() + spare >= limits::STREAM_BYTES_MAX {
+            return Err(UnmetCondition::KeysMax);
         }
         Ok(())
     }
 
-    fn check_expected(&self, condition: &Condition, extent: Extent) -> Result<(), Unmet> {
-        if condition.next.is_some_and(|next| next != extent.next) {
-            return Err(Unmet::Unexpected(extent.next));
+    fn check_expected(&self, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
+        if condition.expected_offset.is_some_and(|next| next != extent.next) {
+            return Err(UnmetCondition::Unexpected(extent.next));
         }
-        if condition.once.is_some_and(|once| self.original(once).is_none_or(|it| it.offset + 1 != extent.next)) {
-            return Err(Unmet::UnexpectedOnce);
+        if condition
+            .expected_last_message_id
+            .is_some_and(|once| self.original(once).is_none_or(|it| it.offset + 1 != extent.next))
+        {
+            return Err(UnmetCondition::WrongLastMessageId);
         }
         let Some((key, KeyEnd { next, checked })) = condition.key.zip(condition.of_key) else { return Ok(()) };
 
@@ -131,26 +137,26 @@ impl Stream {
         let end = match self.index.of_key(key).next_back() {
             Some(last) => last + 1,
             None if self.present(checked.max(extent.start), indexed_from).next().is_some() => {
-                return Err(Unmet::Unchecked);
+                return Err(UnmetCondition::Unchecked);
             }
             // The record that the writer has found may be gone.
             None if (1..=indexed_from).contains(&next) && self.has(next - 1, extent) => next,
             None => 0,
         };
-        if end == next || planted::is(Bug::ExpectationIgnored) { Ok(()) } else { Err(Unmet::Unexpected(end)) }
+        if end == next || planted::is(Bug::ExpectationIgnored) { Ok(()) } else { Err(UnmetCondition::Unexpected(end)) }
     }
 
     /// The records of the key that a further one replaces.
     fn replaced(&self, condition: &Condition) -> Vec<i64> {
         let Some(key) = condition.key else { return Vec::new() };
-        let kept = if condition.replaces == Replaces::Nothing { self.keeping.per_key } else { Some(1) };
+        let kept = if condition.replaces == Replaces::Nothing { self.limits.per_key } else { Some(1) };
         let surplus = kept.map_or(0, |kept| (self.index.count(key) + 1).saturating_sub(kept as usize));
         self.index.of_key(key).take(surplus).collect()
     }
 
     /// Notes an admitted batch that is about to be appended to a log of this extent, and removes what it replaces.
     pub(crate) fn note(&mut self, batch: Block, condition: &Condition, extent: Extent) {
-        if self.keeping.version == 0 {
+        if self.limits.version == 0 {
             return;
         }
         match condition.replaces {
@@ -160,7 +166,7 @@ impl Stream {
         self.touched.insert(Key::Block(self.sizes.add(extent.next, batch)));
 
         let Some(key) = condition.key else { return self.index.remove(0, extent.next, &mut self.touched) };
-        if !self.keeping.is_indexed && self.index.by_offset.len() >= limits::KEYS_EXPECTED_MAX {
+        if !self.limits.is_indexed && self.index.by_offset.len() >= limits::KEYS_EXPECTED_MAX {
             self.index.remove(0, self.indexed_from(extent) + 1, &mut self.touched);
         }
         self.index.push(extent.next, Indexed { key, bytes: batch.bytes });
@@ -169,8 +175,8 @@ impl Stream {
 
     /// Where the log must start for the rules to hold.
     pub(crate) fn kept_from(&self, extent: Extent) -> i64 {
-        let Keeping { messages, bytes, discard, until, .. } = self.keeping;
-        if until == Until::Unwanted && self.cursor_count() == 0 {
+        let StreamLimits { messages, bytes, discard, retention, .. } = self.limits;
+        if retention == RetentionPolicy::Interest && self.cursor_count() == 0 {
             return extent.next;
         }
         if discard != Discard::Old {

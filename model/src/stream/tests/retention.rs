@@ -3,13 +3,13 @@
 use super::*;
 
 impl Log {
-    pub(super) fn with(keeping: Keeping) -> Self {
+    pub(super) fn with(limits: StreamLimits) -> Self {
         let mut log = Log { now: 1_000, ..Log::default() };
-        log.run(Command::Keep(Named(Keeping { version: 1, ..keeping }))).unwrap();
+        log.run(Command::Keep(Named(StreamLimits { version: 1, ..limits }))).unwrap();
         log
     }
 
-    fn add_if(&mut self, condition: Condition) -> Result<(), Unmet> {
+    fn add_if(&mut self, condition: Condition) -> Result<(), UnmetCondition> {
         match self.add(WantedId::NextIf(condition)) {
             Ok(_) => Ok(()),
             Err(IdRefusal::Unmet(unmet)) => Err(unmet),
@@ -17,11 +17,11 @@ impl Log {
         }
     }
 
-    fn put(&mut self, key: u128) -> Result<(), Unmet> {
+    fn put(&mut self, key: u128) -> Result<(), UnmetCondition> {
         self.add_if(Condition { key: Some(key), ..Condition::default() })
     }
 
-    fn swap(&mut self, key: u128, next: i64, checked: i64) -> Result<(), Unmet> {
+    fn swap(&mut self, key: u128, next: i64, checked: i64) -> Result<(), UnmetCondition> {
         self.add_if(Condition { key: Some(key), of_key: Some(KeyEnd { next, checked }), ..Condition::default() })
     }
 
@@ -35,7 +35,7 @@ impl Log {
     }
 }
 
-const BUCKET: Keeping = Keeping {
+const BUCKET: StreamLimits = StreamLimits {
     version: 1,
     messages: None,
     bytes: None,
@@ -43,29 +43,30 @@ const BUCKET: Keeping = Keeping {
     age_ms: None,
     window_ms: 0,
     discard: Discard::New,
-    until: Until::Limits,
+    retention: RetentionPolicy::Limits,
     is_indexed: true,
     is_sealed: false,
 };
 
 #[test]
 fn at_a_limit_the_oldest_record_goes_or_the_new_one_is_refused() {
-    let mut old = Log::with(Keeping { messages: Some(2), ..Keeping::default() });
+    let mut old = Log::with(StreamLimits { messages: Some(2), ..StreamLimits::default() });
     (0..5).for_each(|key| old.put(key).unwrap());
     assert_eq!(old.kept(), [3, 4]);
     old.assert_restores();
 
-    let mut new = Log::with(Keeping { messages: Some(2), discard: Discard::New, ..Keeping::default() });
-    assert_eq!([1, 2, 3].map(|key| new.put(key)), [Ok(()), Ok(()), Err(Unmet::MessagesMax)]);
+    let mut new = Log::with(StreamLimits { messages: Some(2), discard: Discard::New, ..StreamLimits::default() });
+    assert_eq!([1, 2, 3].map(|key| new.put(key)), [Ok(()), Ok(()), Err(UnmetCondition::MessagesMax)]);
     assert_eq!(new.kept(), [0, 1]);
 }
 
 #[test]
 fn the_limit_of_bytes_takes_no_record_too_many() {
-    let mut log = Log::with(Keeping::default());
+    let mut log = Log::with(StreamLimits::default());
     log.append(1);
     let each = log.bytes();
-    log.run(Command::Keep(Named(Keeping { version: 2, bytes: Some(each * 1_000), ..Keeping::default() }))).unwrap();
+    log.run(Command::Keep(Named(StreamLimits { version: 2, bytes: Some(each * 1_000), ..StreamLimits::default() })))
+        .unwrap();
     (0..3_000).for_each(|_| log.append(1));
     assert_eq!((log.kept().len(), log.bytes()), (1_000, each * 1_000));
     log.assert_restores();
@@ -73,10 +74,10 @@ fn the_limit_of_bytes_takes_no_record_too_many() {
 
 #[test]
 fn older_rules_do_not_come_back() {
-    let mut log = Log::with(Keeping::default());
-    log.run(Command::Keep(Named(Keeping { version: 3, ..Keeping::default() }))).unwrap();
+    let mut log = Log::with(StreamLimits::default());
+    log.run(Command::Keep(Named(StreamLimits { version: 3, ..StreamLimits::default() }))).unwrap();
     (0..3).for_each(|_| log.append(1));
-    log.run(Command::Keep(Named(Keeping { version: 2, messages: Some(1), ..Keeping::default() }))).unwrap();
+    log.run(Command::Keep(Named(StreamLimits { version: 2, messages: Some(1), ..StreamLimits::default() }))).unwrap();
     assert_eq!(log.kept(), [0, 1, 2]);
 }
 
@@ -85,10 +86,10 @@ fn a_key_keeps_its_newest_records() {
     let mut log = Log::with(BUCKET);
     [7, 8, 7, 7, 8, 7].into_iter().for_each(|key| log.put(key).unwrap());
     assert_eq!(log.kept(), [1, 3, 4, 5]);
-    assert_eq!(log.add_if(Condition::default()), Err(Unmet::NeedsKey));
+    assert_eq!(log.add_if(Condition::default()), Err(UnmetCondition::NeedsKey));
     log.assert_restores();
 
-    log.run(Command::Keep(Named(Keeping { version: 2, per_key: Some(1), ..BUCKET }))).unwrap();
+    log.run(Command::Keep(Named(StreamLimits { version: 2, per_key: Some(1), ..BUCKET }))).unwrap();
     assert_eq!(log.kept(), [4, 5]);
     log.add_if(Condition { key: Some(9), replaces: Replaces::All, ..Condition::default() }).unwrap();
     assert_eq!(log.kept(), [6]);
@@ -98,42 +99,42 @@ fn a_key_keeps_its_newest_records() {
 #[test]
 fn of_two_writers_that_expect_the_same_one_wins() {
     let mut log = Log::with(BUCKET);
-    assert_eq!([(); 2].map(|()| log.swap(7, 0, 0)), [Ok(()), Err(Unmet::Unexpected(1))]);
+    assert_eq!([(); 2].map(|()| log.swap(7, 0, 0)), [Ok(()), Err(UnmetCondition::Unexpected(1))]);
     log.put(8).unwrap();
-    assert_eq!([(); 2].map(|()| log.swap(7, 1, 0)), [Ok(()), Err(Unmet::Unexpected(3))]);
+    assert_eq!([(); 2].map(|()| log.swap(7, 1, 0)), [Ok(()), Err(UnmetCondition::Unexpected(3))]);
 
-    let at_the_end = Condition { key: Some(7), next: Some(3), ..Condition::default() };
-    assert_eq!([(); 2].map(|()| log.add_if(at_the_end)), [Ok(()), Err(Unmet::Unexpected(4))]);
+    let at_the_end = Condition { key: Some(7), expected_offset: Some(3), ..Condition::default() };
+    assert_eq!([(); 2].map(|()| log.add_if(at_the_end)), [Ok(()), Err(UnmetCondition::Unexpected(4))]);
 }
 
 #[test]
 fn without_an_index_the_writer_must_have_read_what_came_without_a_key() {
-    let mut log = Log::with(Keeping::default());
+    let mut log = Log::with(StreamLimits::default());
     log.append(2);
-    assert_eq!(log.swap(7, 1, 1), Err(Unmet::Unchecked));
-    assert_eq!([(); 2].map(|()| log.swap(7, 1, 2)), [Ok(()), Err(Unmet::Unexpected(3))]);
+    assert_eq!(log.swap(7, 1, 1), Err(UnmetCondition::Unchecked));
+    assert_eq!([(); 2].map(|()| log.swap(7, 1, 2)), [Ok(()), Err(UnmetCondition::Unexpected(3))]);
     log.append(1);
-    assert_eq!(log.swap(7, 3, 3), Err(Unmet::Unchecked));
+    assert_eq!(log.swap(7, 3, 3), Err(UnmetCondition::Unchecked));
     log.assert_restores();
 }
 
 #[test]
 fn a_duplicate_is_told_the_offset_of_its_original_before_any_condition() {
-    let mut log = Log::with(Keeping::default());
-    let id = Some(WantedId::NextIf(Condition { next: Some(0), ..Condition::default() }));
+    let mut log = Log::with(StreamLimits::default());
+    let id = Some(WantedId::NextIf(Condition { expected_offset: Some(0), ..Condition::default() }));
     let meta = MessageMeta { id, once: Some(Once { until: 2_000, key: 7 }), ..MessageMeta::default() };
     assert!(matches!(log.append_with(1, meta), AppendReply::Identified { is_new: true, .. }));
-    assert_eq!(log.append_with(1, meta), AppendReply::Err(AppendError::Id(Unmet::Duplicate(0).into())));
+    assert_eq!(log.append_with(1, meta), AppendReply::Err(AppendError::Id(UnmetCondition::Duplicate(0).into())));
 }
 
 #[test]
 fn a_sealed_stream_neither_gains_nor_loses_a_record() {
-    let mut log = Log::with(Keeping::default());
+    let mut log = Log::with(StreamLimits::default());
     log.append(2);
-    log.run(Command::Keep(Named(Keeping { version: 2, is_sealed: true, ..Keeping::default() }))).unwrap();
-    assert_eq!(log.put(7), Err(Unmet::Sealed));
+    log.run(Command::Keep(Named(StreamLimits { version: 2, is_sealed: true, ..StreamLimits::default() }))).unwrap();
+    assert_eq!(log.put(7), Err(UnmetCondition::Sealed));
     for command in [Command::Trim { before: 1 }, Command::Remove(vec![log.position(1)])] {
-        assert_eq!(log.run(command), Err(Refusal::Id(Unmet::Sealed.into())));
+        assert_eq!(log.run(command), Err(StreamRefusal::Id(UnmetCondition::Sealed.into())));
     }
     assert_eq!(log.kept(), [0, 1]);
 }

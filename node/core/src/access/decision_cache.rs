@@ -8,13 +8,13 @@ use model::planted::{self, Bug};
 const BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Remembered {
+pub(super) struct DecisionCache {
     changes: u64,
     rights: BTreeSet<Right<'static>>,
     bytes: usize,
 }
 
-impl Remembered {
+impl DecisionCache {
     /// Forgets everything if the count of the changes of security has moved.
     pub(super) fn follow(&mut self, changes: u64) {
         if self.changes != changes && !planted::is(Bug::AllowedOnceIsAllowed) {

@@ -15,7 +15,7 @@ const VISITORS_MAX: usize = 1_000;
 const REMEMBERED: Duration = Duration::from_secs(70);
 
 #[derive(Default)]
-pub(super) struct Visitors(Mutex<BTreeMap<Visitor, Seen>>);
+pub(super) struct InsecureClients(Mutex<BTreeMap<Visitor, Seen>>);
 
 struct Seen {
     open: usize,
@@ -23,7 +23,7 @@ struct Seen {
 }
 
 /// Keeps its client on the list.
-pub struct Visit(Option<(Arc<Visitors>, Visitor)>);
+pub struct InsecureClientGuard(Option<(Arc<InsecureClients>, Visitor)>);
 
 impl Seen {
     fn is_recent(&self) -> bool {
@@ -31,7 +31,7 @@ impl Seen {
     }
 }
 
-impl Visitors {
+impl InsecureClients {
     pub(super) fn list(&self) -> Vec<Visitor> {
         self.0.lock().iter().filter(|(_, seen)| seen.is_recent()).map(|(visitor, _)| visitor.clone()).collect()
     }
@@ -52,7 +52,7 @@ impl Visitors {
 
 impl Access {
     /// Notes that `caller` is being served.
-    pub fn visit(&self, caller: &Caller) -> Visit {
+    pub fn visit(&self, caller: &Caller) -> InsecureClientGuard {
         let visitor = Visitor {
             address: caller.address.ip().to_canonical().to_string(),
             door: caller.door.listener.to_owned(),
@@ -60,12 +60,12 @@ impl Access {
             lacks_tls: caller.lacks_tls(),
             lacks_login: caller.principal.lacks_login(),
         };
-        let is_listed = (visitor.lacks_tls || visitor.lacks_login) && self.0.visitors.enter(&visitor);
-        Visit(is_listed.then(|| (self.0.visitors.clone(), visitor)))
+        let is_listed = (visitor.lacks_tls || visitor.lacks_login) && self.0.insecure_clients.enter(&visitor);
+        InsecureClientGuard(is_listed.then(|| (self.0.insecure_clients.clone(), visitor)))
     }
 }
 
-impl Drop for Visit {
+impl Drop for InsecureClientGuard {
     fn drop(&mut self) {
         if let Some((visitors, visitor)) = &self.0
             && let Some(seen) = visitors.0.lock().get_mut(visitor)
