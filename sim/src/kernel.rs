@@ -23,7 +23,6 @@ use turmoil::net::{TcpListener, TcpStream};
 use wire::sasl::Hash;
 
 use crate::net::{End, Handle, Network};
-use crate::plan::ADMIN_PORT;
 
 /// The bytes buffered in each direction of a connection before its writer blocks.
 const WINDOW_BYTES: usize = 64 << 10;
@@ -212,9 +211,7 @@ async fn connect(node: End, network: Network, address: String, reply: oneshot::S
 /// Begins to move the bytes of a connection; gives the process's side of it.
 fn carry(node: End, network: &Network, socket: TcpStream) -> Option<Stream> {
     let (local, peer) = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
-    let mut handle = network.connection(node, network.end_of(peer.ip()));
-    // The HTTP library dates each response by the real clock.
-    handle.is_digested = local.port() != ADMIN_PORT;
+    let handle = network.connection(node, network.end_of(peer.ip()));
     let (io, inside) = tokio::io::duplex(WINDOW_BYTES);
     let reset = Arc::new(AtomicBool::new(false));
     spawn_local(pump_both(handle, socket, inside, reset.clone()));

@@ -62,8 +62,6 @@ pub struct Handle {
     id: u64,
     /// This kernel's end and the other.
     ends: (End, End),
-    /// Whether the bytes enter the digest, besides their times and numbers.
-    pub is_digested: bool,
 }
 
 impl Network {
@@ -163,7 +161,7 @@ impl Network {
         state.opened += 1;
         let id = state.opened;
         state.connections.insert(id, Connection { ends: (own, other), silent: false, reset: false });
-        Handle { network: self.clone(), id, ends: (own, other), is_digested: true }
+        Handle { network: self.clone(), id, ends: (own, other) }
     }
 
     async fn until(&self, ready: impl Fn(&State) -> bool) {
@@ -231,7 +229,7 @@ impl Handle {
         let mut state = self.network.state.lock();
         let direction = u64::from(self.from(outwards)) << 32 | u64::from(self.to(outwards)) << 1 | u64::from(outwards);
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
-        let words = bytes.chunks(8).filter(|_| self.is_digested).map(|chunk| {
+        let words = bytes.chunks(8).map(|chunk| {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
             u64::from_le_bytes(word)

@@ -1,5 +1,6 @@
 //! The requests of simulated operators, which go to any running node and whose responses are ignored. After healing,
 //! operators retry until no operation is paused, the upgrade is finalized and every node is in service.
+//! A client that needs an operator, and the response, uses [`RoomCalls`]: nodes have no admin port here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,31 @@ use model::{NodeId, PartitionIndex};
 use node::access::Caller;
 use node::cluster::{ClusterAdmin, FeatureChange, NotBegun};
 use node::rooms::Rooms;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Work that the world spawns in the process of any running node.
+pub type RoomCall = Box<dyn FnOnce(Rooms) -> BoxFuture<'static, ()>>;
+
+/// The clients' way to the rooms of a node.
+pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
+
+impl RoomCalls {
+    /// Returns the result of `work`; false if no node runs, or the node ends or is late.
+    pub async fn succeeds(&self, work: impl FnOnce(Rooms) -> BoxFuture<'static, bool> + 'static) -> bool {
+        let (reply, response) = oneshot::channel::<bool>();
+        let call: RoomCall = Box::new(move |rooms: Rooms| {
+            let working = work(rooms);
+            async move {
+                let _or_too_late = reply.send(working.await);
+            }
+            .boxed()
+        });
+        self.0.try_send(call).is_ok() && matches!(timeout(CALL_TIMEOUT, response).await, Ok(Ok(true)))
+    }
+}
 
 /// The request for `fault`, or `None` if it is no operator's action. `nth` looks up a partition by its number.
 pub fn work(

@@ -29,6 +29,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::history::History;
+use crate::operator::RoomCalls;
 use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END, has_nats, is_closed};
 
 /// Pause between two requests of one client, and before a retry.
@@ -70,7 +71,7 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
 }
 
 /// All clients of a run, from the first topic to the last read.
-pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Result {
+pub async fn run(seed: u64, nodes: u32, calls: RoomCalls, history: SharedHistory) -> turmoil::Result {
     if is_closed(seed) {
         logins::prepare(&history).await;
     }
@@ -80,7 +81,7 @@ pub async fn run(seed: u64, nodes: u32, history: SharedHistory) -> turmoil::Resu
         tasks.spawn_local(nats::run(seed, history.clone()));
     }
     if streams::is_enabled(seed) {
-        tasks.spawn_local(streams::run(seed, history.clone()));
+        tasks.spawn_local(streams::run(seed, calls, history.clone()));
     }
     let with_groups = groups::is_enabled(seed);
     create_topics(nodes, with_groups).await;

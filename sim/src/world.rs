@@ -24,6 +24,7 @@ use crate::history::History;
 use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
+use crate::operator::{RoomCall, RoomCalls};
 use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_nats, has_secret, is_closed};
 use crate::probe::Probe;
 use crate::process::Order;
@@ -37,6 +38,7 @@ use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use tokio::sync::mpsc;
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
 const END: Duration = Duration::from_secs(60);
@@ -75,8 +77,9 @@ pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
     let history: SharedHistory = Rc::new(RefCell::new(history));
     panics::watch();
     let mut world = World::new(seed, schedule, history.clone());
-    world.sim.client("clients", workload::run(seed, NODES, history.clone()));
-    world.go(schedule, is_closed(seed).then(|| Administrator::new(seed)));
+    let (caller, calls) = mpsc::channel(1);
+    world.sim.client("clients", workload::run(seed, NODES, RoomCalls(caller), history.clone()));
+    world.go(schedule, calls, is_closed(seed).then(|| Administrator::new(seed)));
     drop(world);
     let mut history = history.take();
     check(seed, &mut history);
@@ -131,7 +134,12 @@ impl World {
     }
 
     /// Steps the world and injects the faults, until the clients are done or the time is up.
-    fn go(&mut self, schedule: &Schedule, mut administrator: Option<Administrator>) {
+    fn go(
+        &mut self,
+        schedule: &Schedule,
+        mut calls: mpsc::Receiver<RoomCall>,
+        mut administrator: Option<Administrator>,
+    ) {
         let mut faults = schedule.steps().into_iter().peekable();
         let mut probe = Probe::default();
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
@@ -150,6 +158,11 @@ impl World {
                     ready_serves.note(&fault);
                     probe.note(self.now(), &fault);
                 }
+            }
+            if let Ok(call) = calls.try_recv()
+                && let Some((node, rooms)) = self.running()
+            {
+                self.machine(node).spawn(call(rooms));
             }
             self.put_in_order();
             let stepped = self.step();

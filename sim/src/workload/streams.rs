@@ -9,15 +9,19 @@ mod write;
 use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
+use model::controller::topology::DEFAULT_VHOST;
+use node::access::{AlterConfigs, Caller};
+use node::cursors::Address;
+use node::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::{SharedHistory, admin, now, probes};
 use crate::checker::streams_drain;
 use crate::history::streams::{KEYED, LIMITED};
-use crate::plan::{ADMIN_PORT, NODES, is_closed};
+use crate::operator::RoomCalls;
+use crate::plan::{NODES, is_closed};
 use client::Client;
 
 const STREAM: &str = "events";
@@ -30,6 +34,9 @@ const GIVE_UP: Duration = Duration::from_secs(46);
 const SPARED: usize = 12;
 const PADDING_BYTES: usize = 400;
 const RETENTION_BYTES: usize = 13 << 10;
+
+const LIMITED_RULES: &[(&str, &str)] = &[("delivery.limit", "2"), ("dead.letter.topic", DEAD_LETTERS)];
+const KEYED_RULES: &[(&str, &str)] = &[("ordered.by", "header:lane")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limit {
@@ -45,18 +52,19 @@ pub fn is_enabled(seed: u64) -> bool {
     seed % 6 == 1 && !is_closed(seed)
 }
 
-pub async fn run(seed: u64, history: SharedHistory) {
+pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let limit = [Limit::None, Limit::Length, Limit::Bytes, Limit::None][(seed / 6 % 4) as usize];
     history.borrow_mut().streams.stream.spared = (limit != Limit::None).then_some(SPARED);
     history.borrow_mut().streams.is_played = true;
-    let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, history))).await;
+    let _judged_by_the_checkers =
+        timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, calls, history))).await;
 }
 
-async fn play(seed: u64, limit: Limit, history: SharedHistory) {
+async fn play(seed: u64, limit: Limit, calls: RoomCalls, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x57E4);
     let of_queue = SmallRng::seed_from_u64(rng.random());
     let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
-    if !prepare(client(), limit).await {
+    if !prepare(client(), limit, &calls).await {
         history.borrow_mut().streams.is_played = false;
         return;
     }
@@ -80,7 +88,7 @@ async fn play(seed: u64, limit: Limit, history: SharedHistory) {
 }
 
 /// Returns false if the upgrade is never finalized, as when a node is lost before it.
-async fn prepare(mut client: Client, limit: Limit) -> bool {
+async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
     admin::create(NODES, DEAD_LETTERS, 1, &[("retention.ms", "-1".to_owned())]).await;
     for group in [LIMITED, KEYED, "abandoned"] {
         let create = format!("XGROUP CREATE {STREAM} {group} 0 MKSTREAM");
@@ -100,30 +108,22 @@ async fn prepare(mut client: Client, limit: Limit) -> bool {
     }
     admin::configure_topic(NODES, STREAM, &configs).await;
 
-    let limited = serde_json::json!({"delivery.limit": "2", "dead.letter.topic": DEAD_LETTERS});
-    for (group, rules) in [(LIMITED, limited), (KEYED, serde_json::json!({"ordered.by": "header:lane"}))] {
-        let patience = Duration::from_secs(3);
-        while !matches!(timeout(patience, set_rules(&mut client, group, &rules)).await, Ok(Ok(true))) {
+    for (group, rules) in [(LIMITED, LIMITED_RULES), (KEYED, KEYED_RULES)] {
+        while !calls.succeeds(move |rooms| set_rules(rooms, group, rules).boxed()).await {
             client.pause(100..300).await;
         }
     }
     true
 }
 
-/// Returns whether the admin port confirms the rules.
-async fn set_rules(client: &mut Client, group: &str, rules: &serde_json::Value) -> std::io::Result<bool> {
-    let body = serde_json::json!({"set": rules}).to_string();
-    let request = format!(
-        "POST /v1/cursors/{STREAM}/{group}/rules HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let mut connection = client.connect(ADMIN_PORT).await?;
-    connection.write_all(request.as_bytes()).await?;
+/// Returns whether the node confirms the rules, for which Redis has no command.
+async fn set_rules(rooms: Rooms, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
+    let owner = Caller::owner();
+    let address = Address { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
+    let Ok(cursor) = rooms.queues.cursor_for(&owner, AlterConfigs, address) else { return false };
 
-    let mut status = String::new();
-    connection.read_line(&mut status).await?;
-    Ok(status.starts_with("HTTP/1.1 2"))
+    let rules = rules.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+    rooms.queues.set_rules(&owner, &cursor, rules).await.is_ok()
 }
 
 /// Reads the stream and its dead letters until nothing is left to do.

@@ -93,15 +93,15 @@ impl Client {
         sleep(Duration::from_millis(self.rng.random_range(ms))).await;
     }
 
-    pub async fn connect(&mut self, port: u16) -> std::io::Result<BufReader<TcpStream>> {
+    async fn connect(&mut self) -> std::io::Result<BufReader<TcpStream>> {
         let node = host(self.rng.random_range(1..=NODES));
-        TcpStream::connect((node.as_str(), port)).await.map(BufReader::new)
+        TcpStream::connect((node.as_str(), REDIS_PORT)).await.map(BufReader::new)
     }
 
     async fn exchange(&mut self, command: &str) -> anyhow::Result<Reply> {
         let connection = match self.connection.take() {
             Some(open) => open,
-            None => self.connect(REDIS_PORT).await?,
+            None => self.connect().await?,
         };
         let connection = self.connection.insert(connection);
 
