@@ -22,6 +22,12 @@ const LEASE_LEFT: Duration = Duration::from_millis(350);
 /// A replica that lacks more committed entries than this catches up.
 const BEHIND: u64 = 10;
 
+struct LogEnd {
+    index: u64,
+    /// How often the replica's tasks had run, which alone move the end.
+    wake_ups: u64,
+}
+
 pub struct Lookout {
     ready: EveryNodeReady,
     next_look: Duration,
@@ -29,8 +35,8 @@ pub struct Lookout {
     told: (Duration, u64),
     /// The term and the node of each group's last leader.
     leaders: BTreeMap<GroupId, (u64, u32)>,
-    /// The last entry of each replica, to see logs cut off.
-    last: BTreeMap<(u32, GroupId), u64>,
+    /// The end of each replica's log, to see logs cut off.
+    last: BTreeMap<(u32, GroupId), LogEnd>,
     /// Groups without a leader since all nodes were down.
     orphaned: BTreeSet<GroupId>,
     /// The leader's node and commit index of each sleeping group.
@@ -220,9 +226,17 @@ impl Lookout {
 
     /// Counts truncated logs and installed snapshots.
     fn log(&mut self, node: u32, group: &Group, history: &mut History) {
+        let replica = (node, group.id());
+        let wake_ups = group.wake_ups();
+        if self.last.get(&replica).is_some_and(|last| last.wake_ups == wake_ups) {
+            return;
+        }
+
         let metrics = group.metrics();
         let now = metrics.last.unwrap_or_default();
-        let Some(before) = self.last.insert((node, group.id()), now) else { return };
+        let Some(LogEnd { index: before, .. }) = self.last.insert(replica, LogEnd { index: now, wake_ups }) else {
+            return;
+        };
         if now < before {
             history.count("log cut back to a leader's");
         }

@@ -1,6 +1,7 @@
 //! After every step, compares what the replicas report with what their disks have synced.
 //! Owns the checkers that run during the simulation, and the last observed state of every replica.
-//! Only reads: observing must not change a run. An unchanged replica costs a few loads.
+//! Only reads: observing must not change a run. Only a replica's own tasks change its Raft state and its machine, so
+//! neither is read again until one of those has run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -47,12 +48,52 @@ const VIOLATIONS_MAX: usize = 20;
 struct Observation {
     /// Identifies the running replica: a restarted one has another channel.
     applied: watch::Receiver<u64>,
+    /// How often the replica's tasks had run.
+    wake_ups: u64,
+    /// Whether the machine's digest was compared since then.
+    is_digested: bool,
+    /// The value of [`Sleeper::stands`], if it was read since then.
+    stands: Option<[Option<u64>; 3]>,
     mark: Mark,
     voter_sets: Vec<BTreeSet<ReplicaId>>,
     /// Committed entries below this are known to be on this replica's disk as they were committed.
     compared: u64,
     /// Since when the entry at `compared` has differed from the committed one.
     differs_since: Option<Duration>,
+}
+
+impl Observation {
+    fn new(group: &Group) -> Self {
+        Self {
+            applied: group.applied(),
+            wake_ups: group.wake_ups(),
+            is_digested: false,
+            stands: None,
+            mark: Mark::default(),
+            voter_sets: Vec::new(),
+            compared: 0,
+            differs_since: None,
+        }
+    }
+
+    /// Whether a task of the replica has run since the last call.
+    fn has_run(&mut self, group: &Group) -> bool {
+        let wake_ups = group.wake_ups();
+        if wake_ups == self.wake_ups {
+            return false;
+        }
+        self.wake_ups = wake_ups;
+        self.is_digested = false;
+        self.stands = None;
+        true
+    }
+
+    fn stands(&mut self, group: &Group) -> [Option<u64>; 3] {
+        *self.stands.get_or_insert_with(|| {
+            let metrics = group.metrics();
+            [metrics.last, metrics.committed, metrics.applied]
+        })
+    }
 }
 
 /// What was seen so far.
@@ -135,14 +176,14 @@ impl Probe {
         let mut groups: BTreeMap<GroupId, Vec<Sleeper>> = BTreeMap::new();
         for view in views.iter().filter(|view| view.state == State::Up) {
             for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
-                let asleep = group.mark().asleep;
+                let observation = self.observations.get_mut(&(view.node, group.id())).expect("the round has seen it");
+                let asleep = observation.mark.asleep;
                 let gone = asleep.map(|(leader, _)| leader.node().0).filter(|leader| !runs(*leader));
                 if let Some(words) = self.orphans.look(at, view.node, group.id(), gone) {
                     history.violate(at, format!("L4 OrphansWake: {words}"));
                 }
                 if let Some((leader, term)) = asleep {
-                    let metrics = group.metrics();
-                    let stands = [metrics.last, metrics.committed, metrics.applied];
+                    let stands = observation.stands(&group);
                     groups.entry(group.id()).or_default().push(Sleeper { node: view.node, leader, term, stands });
                 }
             }
@@ -300,19 +341,23 @@ impl Probe {
         disks: &Disks,
         views: &[View],
     ) -> Vec<String> {
-        let (id, mark) = (group.id(), group.mark());
+        let id = group.id();
+        let known = self.observations.get_mut(&(node, id)).filter(|known| known.applied.same_channel(&group.applied()));
+        let before = if let Some(known) = known {
+            // Other tasks wake a replica and put it to sleep, so a round reads every mark.
+            if !known.has_run(group) && !round {
+                return Vec::new();
+            }
+            Some(known.mark)
+        } else {
+            self.observations.insert((node, id), Observation::new(group));
+            None
+        };
+
+        let mark = group.mark();
         let mut violations = Vec::new();
-        let known =
-            self.observations.get(&(node, id)).filter(|observation| observation.applied.same_channel(&group.applied()));
-        let (before, fresh) = (known.map_or(Mark::default(), |observation| observation.mark), known.is_none());
-        if fresh {
-            let (mark, voter_sets) = (Mark::default(), Vec::new());
-            let observation =
-                Observation { applied: group.applied(), mark, voter_sets, compared: 0, differs_since: None };
-            self.observations.insert((node, id), observation);
-        }
-        if fresh || mark != before {
-            self.changed(node, group, before, mark, disks, &mut violations);
+        if before != Some(mark) {
+            self.changed(node, group, before.unwrap_or_default(), mark, disks, &mut violations);
         }
         // If the topic is deleted, other nodes may have wiped their replicas already.
         if !violations.is_empty() && !placed(views).contains_key(&id) {
@@ -409,6 +454,8 @@ impl Probe {
     }
 
     fn compare_digest(&mut self, node: u32, group: &Group) -> Option<String> {
+        let observation = self.observations.get_mut(&(node, group.id())).filter(|known| !known.is_digested)?;
+        observation.is_digested = true;
         let (applied, digest) = group.partition(|machine| (machine.applied().0, fingerprint(machine)))?;
         self.committed.digest(group.id(), applied, node, digest)
     }
