@@ -26,6 +26,8 @@ use crate::net::{End, Handle, Network};
 
 /// The bytes buffered in each direction of a connection before its writer blocks.
 const WINDOW_BYTES: usize = 64 << 10;
+/// A connection's bytes are cut at every multiple of this, so frames arrive in pieces: a TCP segment on Ethernet.
+const SEGMENT_BYTES: usize = 1460;
 /// Connections that wait for the process to accept them.
 const BACKLOG: usize = 128;
 
@@ -243,6 +245,9 @@ async fn pump(
     let (mut waiting, mut ended) = (0, false);
     let mut buffer = BytesMut::new();
     loop {
+        if buffer.capacity() == 0 {
+            buffer = BytesMut::with_capacity(SEGMENT_BYTES);
+        }
         let first = flight.front().map(|(due, _)| *due);
         tokio::select! { biased;
             () = arrives(handle, outwards, first), if first.is_some() => {
