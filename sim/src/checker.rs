@@ -81,7 +81,10 @@ const SLACK: Duration = Duration::from_secs(5);
 /// A promise: its name (the invariant's, see docs) and the violations that `history` shows.
 pub type Checker = (&'static str, fn(&History) -> Vec<String>);
 
-/// Every checker of a history.
+/// The checker that needs the producers of the workload `log`.
+pub const FRESH_WRITES: Checker = ("L1 WorksAfterHealing", works_after_healing::fresh_writes);
+
+/// The checkers of every history, whatever its workloads.
 pub const ALL: &[Checker] = &[
     ("S2 ReadStays", read_stays::check),
     ("S4 AcknowledgedStays", acknowledged_stays::check),
@@ -120,7 +123,6 @@ pub const ALL: &[Checker] = &[
     ("S23 HandlersEnd", library_cancels::check),
     ("S24 OneWinner", nats_swaps::check),
     ("S25 CoreInOrder", nats_order::check),
-    ("L1 WorksAfterHealing", works_after_healing::fresh_writes),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),

@@ -19,10 +19,15 @@ fn next() -> u64 {
     STATE.with(|state| {
         let advanced = state.get().wrapping_add(0x9E37_79B9_7F4A_7C15);
         state.set(advanced);
-        let mixed = (advanced ^ (advanced >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        mix(advanced)
     })
+}
+
+/// SplitMix64's output function: every bit of the result depends on every bit of `word`.
+pub fn mix(word: u64) -> u64 {
+    let mixed = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    mixed ^ (mixed >> 31)
 }
 
 fn fill(bytes: &mut [u8]) {

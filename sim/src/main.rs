@@ -10,6 +10,7 @@ mod cluster;
 mod coverage;
 mod determinism;
 mod disk;
+mod draw;
 mod entropy;
 mod excuse;
 mod fault;
@@ -57,6 +58,12 @@ enum Command {
     Mutants(mutants::Options),
     /// Lists the scenarios of the nemesis with the cases of docs/simulation.md that they show.
     Scenarios,
+    /// Lists the workloads that each seed draws.
+    Workloads {
+        /// First and last seed: `1..14`.
+        #[arg(long, value_parser = sweep::parse_range)]
+        seeds: (u64, u64),
+    },
     /// Runs each seed twice, in two processes, and names the first event that differs.
     Determinism {
         /// First and last seed: `1..3`.
@@ -73,6 +80,10 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Mutants(options) => many(async { Ok(mutants::run(options).await) }),
         Command::Scenarios => {
             nemesis::every().for_each(|scenario| println!("{:<40} {:?}", scenario.name, scenario.cases));
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Workloads { seeds: (first, last) } => {
+            (first..=last).for_each(|seed| println!("{seed} {}", draw::names(&draw::of(seed))));
             Ok(ExitCode::SUCCESS)
         }
         Command::Determinism { seeds: (first, last) } => many(async { Ok(determinism::run(first..=last).await) }),

@@ -9,7 +9,6 @@ use futures::{StreamExt, stream};
 use model::planted::Bug;
 use tokio::time::Instant;
 
-use crate::plan::NATS_SEEDS_FROM;
 use crate::trial::{Outcome, Trial, cores};
 
 /// Which bugs, and how long to look for each.
@@ -82,12 +81,11 @@ pub async fn run(options: Options) -> ExitCode {
     if found == bugs.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Looks for `bug` in the order of the seeds: from 1 on, or among those of NATS if only its clients can meet the bug.
+/// Looks for `bug` in the order of the seeds.
 async fn hunt(bug: Bug, seeds_max: u64, jobs: usize) -> Hunt {
     let plain = move |seed| if bug == Bug::ForkUnnoticed { Trial::of(seed).forked() } else { Trial::of(seed) };
     let trial = |seed| async move { (seed, plain(seed).planted(Some(bug)).run().await) };
-    let first = if matches!(bug, Bug::ExpectationIgnored | Bug::SkipRemoves) { NATS_SEEDS_FROM } else { 1 };
-    let mut ended = stream::iter((first..first + seeds_max).map(trial)).buffered(jobs);
+    let mut ended = stream::iter((1..=seeds_max).map(trial)).buffered(jobs);
     let mut hunt = Hunt::default();
     while let Some((seed, outcome)) = ended.next().await {
         let Outcome::Ended(report) = outcome else {

@@ -12,9 +12,10 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::draw::{Workload, Workloads};
 use crate::fault::Fault;
-use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, is_closed};
-use crate::schedule::{Act, Schedule};
+use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, keeps_a_link_cut};
+use crate::schedule::{Act, Schedule, Setup};
 
 use law::UNDISTURBED_MS;
 use scenarios::ALL;
@@ -128,12 +129,14 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
 }
 
 /// The schedule of a seed for a cluster that `nodes` founded.
-pub fn schedule(seed: u64, nodes: u32) -> Schedule {
+pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
+    let is_closed = workloads.contains(&Workload::Logins);
+    let setup = Setup { workloads };
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
     if keeps_a_link_cut(seed) {
         play(&scenarios::LASTING_CUT, BEGIN_MS + PAUSE_MS_MAX, HEAL_MS, nodes, &mut rng, &mut acts);
-        return Schedule::new(acts);
+        return Schedule { setup, ..Schedule::new(acts) };
     }
     if rolls_back(seed) {
         play(&scenarios::ROLL_BACK, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
@@ -145,7 +148,7 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
         for _ in 0..rng.random_range(1..=2) {
             lane(&enabled, nodes, &mut rng, &mut acts);
         }
-        if rng.random_bool(0.3) && !is_closed(seed) {
+        if rng.random_bool(0.3) && !is_closed {
             damage(nodes, &mut rng, &mut acts);
         }
     }
@@ -165,14 +168,14 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
     // An older release stores no users.
-    if !damaged && !is_closed(seed) && rng.random_bool(UPGRADING) {
+    if !damaged && !is_closed && rng.random_bool(UPGRADING) {
         play(&scenarios::UPGRADING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ REKEYING_SALT);
-    if !damaged && is_closed(seed) {
+    if !damaged && is_closed {
         play(&scenarios::REKEYING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
-    let schedule = Schedule::new(acts);
+    let schedule = Schedule { setup, ..Schedule::new(acts) };
     if let Err(broken) = law::check(&schedule) {
         panic!("the nemesis breaks its own law in seed {seed}: {broken}");
     }
@@ -182,11 +185,6 @@ pub fn schedule(seed: u64, nodes: u32) -> Schedule {
 /// Whether the run's only fault is a rolled-back volume.
 fn rolls_back(seed: u64) -> bool {
     seed % 24 == 15
-}
-
-/// Whether the run's only fault is a cut link. Such a seed has the probes, which publish through every node.
-fn keeps_a_link_cut(seed: u64) -> bool {
-    seed % 24 == 7
 }
 
 /// One scenario after the other, with pauses.
@@ -227,8 +225,8 @@ mod tests {
     fn many_seeds_keep_the_law_and_choose_everything() {
         let mut played = BTreeSet::new();
         for seed in 0..2_000 {
-            let schedule = schedule(seed, 3);
-            assert_eq!(schedule, super::schedule(seed, 3));
+            let schedule = schedule(seed, 3, crate::draw::of(seed));
+            assert_eq!(schedule, super::schedule(seed, 3, crate::draw::of(seed)));
             assert!(schedule.acts.iter().all(|act| (BEGIN_MS..HEAL_MS).contains(&act.at_ms)));
             assert!(schedule.acts.iter().all(|act| act.until_ms.is_none_or(|until| until <= HEAL_MS)));
             played.extend(schedule.acts.into_iter().map(|act| act.scenario));

@@ -28,7 +28,7 @@ pub const KAFKA_PORT: u16 = 9092;
 pub const AMQP_PORT: u16 = 5672;
 /// The Redis port of every node.
 pub const REDIS_PORT: u16 = 6379;
-/// The NATS port of every node, in a run that [`has_nats`].
+/// The NATS port of every node, in a run with that workload.
 pub const NATS_PORT: u16 = 4222;
 /// The admin port of every node.
 pub const ADMIN_PORT: u16 = 9640;
@@ -41,22 +41,14 @@ pub const NEW_SECRET: &str = "the secret after the change";
 pub const SECRETS: [[&str; 2]; 4] =
     [[OLD_SECRET, ""], [OLD_SECRET, NEW_SECRET], [NEW_SECRET, OLD_SECRET], [NEW_SECRET, ""]];
 
-/// Whether the nodes have a secret.
+/// Whether the nodes have a secret even in a run without logins.
 pub fn has_secret(seed: u64) -> bool {
     seed % 11 <= 8
 }
 
-/// Whether users and rules change, and logins become required.
-pub fn is_closed(seed: u64) -> bool {
-    seed % 11 == 8
-}
-
-/// The seeds of NATS have a range of their own, so that its listener and its clients change no run of a lower seed.
-pub const NATS_SEEDS_FROM: u64 = 1_000_001;
-
-/// Whether the nodes open the NATS door, and clients use it.
-pub fn has_nats(seed: u64) -> bool {
-    seed >= NATS_SEEDS_FROM && !is_closed(seed)
+/// Whether the run's only fault is a cut link. Such a seed has the probes, which publish through every node.
+pub fn keeps_a_link_cut(seed: u64) -> bool {
+    seed % 24 == 7
 }
 
 /// One of the passwords that a user has in turn.

@@ -1,5 +1,6 @@
-//! The faults of one run. An act pairs a fault with its end, so removing or shortening an act leaves no fault unhealed.
-//! The file format is one JSON object per line, in order of time. Invariant: an act ends after it begins.
+//! The workloads and faults of one run. An act pairs a fault with its end, so removing or shortening an act leaves no
+//! fault unhealed. A file has one JSON object per line: the setup, then the acts in order of time.
+//! Invariant: an act ends after it begins.
 
 use std::fs;
 use std::path::Path;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use crate::draw::{self, Workload, Workloads};
 use crate::fault::Fault;
 
 /// The assumed duration of a fault without an explicit end.
@@ -34,9 +36,17 @@ impl Act {
     }
 }
 
-/// All acts of a run.
+/// What runs beside the faults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Setup {
+    pub workloads: Workloads,
+}
+
+/// The setup and all acts of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedule {
+    pub setup: Setup,
     /// In order of their beginning.
     pub acts: Vec<Act>,
 }
@@ -45,7 +55,11 @@ impl Schedule {
     /// Puts acts in order.
     pub fn new(mut acts: Vec<Act>) -> Self {
         acts.sort_by_key(|act| act.at_ms);
-        Self { acts }
+        Self { setup: Setup::default(), acts }
+    }
+
+    pub fn has(&self, workload: Workload) -> bool {
+        self.setup.workloads.contains(&workload)
     }
 
     /// The starts and ends of all faults in order of time. At the same moment, ends come first.
@@ -81,29 +95,41 @@ impl Schedule {
     /// Describes the schedule in one line.
     pub fn summary(&self) -> String {
         let damaged = self.damaged().map_or(String::new(), |node| format!(", node {node} damaged for good"));
-        format!("schedule of {} acts, over at {:.3}s{damaged}", self.acts.len(), self.healed().as_secs_f64())
+        let workloads = draw::names(&self.setup.workloads);
+        let over = self.healed().as_secs_f64();
+        format!("schedule of {} acts, over at {over:.3}s{damaged}, with workloads [{workloads}]", self.acts.len())
     }
 
-    /// Reads a file written by [`Schedule::write`] or by hand.
+    /// Reads a file written by [`Schedule::write`] or by hand. A file without a setup, as release 0.2.0 writes it,
+    /// gets the workloads that `seed` has there.
     ///
     /// # Errors
     /// No such file, or a line that is no act.
-    pub fn read(path: &Path) -> anyhow::Result<Self> {
+    pub fn read(path: &Path, seed: u64) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path).with_context(|| format!("schedule {}", path.display()))?;
-        let acts = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-        let acts = acts.map(|(number, line)| {
-            serde_json::from_str(line).with_context(|| format!("{} line {}: {line}", path.display(), number + 1))
-        });
-        Ok(Self::new(acts.collect::<anyhow::Result<_>>()?))
+        let mut setup = Setup { workloads: draw::old(seed) };
+        let mut acts = Vec::new();
+        for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+            let place = || format!("{} line {}: {line}", path.display(), number + 1);
+            if acts.is_empty() && line.contains(r#""workloads""#) {
+                setup = serde_json::from_str(line).with_context(place)?;
+            } else {
+                acts.push(serde_json::from_str::<Act>(line).with_context(place)?);
+            }
+        }
+        Ok(Self { setup, ..Self::new(acts) })
     }
 
-    /// Writes one line per act.
+    /// Writes the setup, and one line per act.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let lines: Result<Vec<String>, _> = self.acts.iter().map(serde_json::to_string).collect();
-        fs::write(path, lines?.join("\n") + "\n").with_context(|| format!("schedule {}", path.display()))
+        let mut lines = vec![serde_json::to_string(&self.setup)?];
+        for act in &self.acts {
+            lines.push(serde_json::to_string(act)?);
+        }
+        fs::write(path, lines.join("\n") + "\n").with_context(|| format!("schedule {}", path.display()))
     }
 }
 
@@ -137,11 +163,12 @@ mod tests {
     #[test]
     fn a_file_gives_back_what_was_written() {
         let slow = Fault::Slow { from: 3, to: 1, delay_ms: 500, loss: 20 };
-        let schedule =
+        let mut schedule =
             Schedule::new(vec![act(5, Some(9), slow), act(7, None, Fault::ClockJump { node: 1, by_ms: -3 })]);
+        schedule.setup.workloads = [Workload::Nats, Workload::Logins].into();
         let path = std::env::temp_dir().join(format!("flotilla-schedule-{}.jsonl", std::process::id()));
         schedule.write(&path).unwrap();
-        let read = Schedule::read(&path);
+        let read = Schedule::read(&path, 1);
         fs::remove_file(&path).unwrap();
         assert_eq!(read.unwrap(), schedule);
     }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use model::planted::Bug;
 
+use crate::draw::DrawOptions;
 use crate::history::{History, operation};
 use crate::plan::NODES;
 use crate::report::Report;
@@ -25,8 +26,10 @@ pub struct Options {
     /// Prints one JSON object instead of the story.
     #[arg(long)]
     json: bool,
-    /// Faults from this file instead of the seed's own.
-    #[arg(long)]
+    #[command(flatten)]
+    draw: DrawOptions,
+    /// Workloads and faults from this file instead of the seed's own.
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw"])]
     schedule: Option<PathBuf>,
     /// Writes the seed's own schedule to this file and runs nothing.
     #[arg(long)]
@@ -52,8 +55,11 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     options.planted.into_iter().for_each(mutants::plant);
     let seed = options.seed;
-    let own = || Ok(if options.fork { Schedule::default() } else { nemesis::schedule(seed, NODES) });
-    let schedule = options.schedule.as_deref().map_or_else(own, Schedule::read)?;
+    let schedule = match &options.schedule {
+        Some(path) => Schedule::read(path, seed)?,
+        None if options.fork => Schedule::default(),
+        None => nemesis::schedule(seed, NODES, options.draw.workloads(seed)),
+    };
     if let Some(path) = &options.write_schedule {
         schedule.write(path)?;
         return Ok(ExitCode::SUCCESS);

@@ -7,9 +7,10 @@ use std::process::ExitCode;
 
 use futures::future::join_all;
 
+use crate::draw::DrawOptions;
 use crate::nemesis;
 use crate::plan::NODES;
-use crate::schedule::{Act, Schedule};
+use crate::schedule::{Act, Schedule, Setup};
 use crate::trial::{Outcome, Trial, cores};
 
 /// No act is shortened below this.
@@ -20,8 +21,10 @@ const LENGTH_MS_MIN: u64 = 10;
 pub struct Options {
     /// The failing seed.
     seed: u64,
+    #[command(flatten)]
+    draw: DrawOptions,
     /// A schedule to begin with instead of the seed's own.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw"])]
     schedule: Option<PathBuf>,
     /// Where the shortest failing schedule goes; `shrunk-SEED.jsonl` by default.
     #[arg(long)]
@@ -36,6 +39,7 @@ pub struct Options {
 
 struct Shrink {
     seed: u64,
+    setup: Setup,
     options: Vec<String>,
     jobs: usize,
     promise: String,
@@ -47,10 +51,13 @@ struct Shrink {
 /// # Errors
 /// Files that cannot be read or written.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let Options { seed, schedule, into, jobs, options } = options;
-    let own = || Ok(nemesis::schedule(seed, NODES));
-    let schedule = schedule.as_deref().map_or_else(own, Schedule::read)?;
-    let mut shrink = Shrink { seed, options, jobs: jobs.max(1), promise: String::new(), trials: 0 };
+    let Options { seed, draw, schedule, into, jobs, options } = options;
+    let schedule = match schedule {
+        Some(path) => Schedule::read(&path, seed)?,
+        None => nemesis::schedule(seed, NODES, draw.workloads(seed)),
+    };
+    let mut shrink =
+        Shrink { seed, setup: schedule.setup, options, jobs: jobs.max(1), promise: String::new(), trials: 0 };
     let Some(promise) = shrink.breaks(&schedule.acts, 0).await else {
         println!("seed {seed} breaks no promise: there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
@@ -60,7 +67,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let acts = shrink.fewer(schedule.acts).await;
     let acts = shrink.shorter(acts).await;
     let into = into.unwrap_or_else(|| format!("shrunk-{seed}.jsonl").into());
-    Schedule::new(acts.clone()).write(&into)?;
+    shrink.schedule(&acts).write(&into)?;
     acts.iter().for_each(|act| println!("{}", tell(act)));
     println!("{} acts are left after {} trials, in {}", acts.len(), shrink.trials, into.display());
     println!("sim seed {seed} --schedule {} {}", into.display(), shrink.options.join(" "));
@@ -73,10 +80,14 @@ fn tell(act: &Act) -> String {
 }
 
 impl Shrink {
+    fn schedule(&self, acts: &[Act]) -> Schedule {
+        Schedule { setup: self.setup.clone(), ..Schedule::new(acts.to_vec()) }
+    }
+
     /// The promise that breaks with these acts.
     async fn breaks(&self, acts: &[Act], slot: usize) -> Option<String> {
         let path = trial_path(self.seed, slot);
-        if let Err(error) = Schedule::new(acts.to_vec()).write(&path) {
+        if let Err(error) = self.schedule(acts).write(&path) {
             panic!("a trial needs its schedule: {error:#}");
         }
         let trial = Trial { schedule: Some(path.clone()), options: self.options.clone(), ..Trial::of(self.seed) };

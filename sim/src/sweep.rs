@@ -9,6 +9,7 @@ use model::planted::Bug;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::draw::DrawOptions;
 use crate::report::Report;
 use crate::trial::{Outcome, Trial, cores};
 use crate::{coverage, mutants};
@@ -33,6 +34,8 @@ pub struct Options {
     /// First and last seed: `1..20`.
     #[arg(long, value_parser = parse_range)]
     seeds: (u64, u64),
+    #[command(flatten)]
+    draw: DrawOptions,
     /// Processes at a time; as many as there are cores by default.
     #[arg(long, default_value_t = cores())]
     jobs: usize,
@@ -66,12 +69,13 @@ pub async fn run(options: Options) -> ExitCode {
     loop {
         while running.len() < options.jobs.max(1) && (sweep.failed.is_empty() || !options.fail_fast) {
             let Some(seed) = waiting.next() else { break };
-            let trial = Trial::of(seed).planted(options.planted);
+            let mut trial = Trial::of(seed).planted(options.planted);
+            trial.options.extend(options.draw.argument());
             running.spawn(async move { (seed, trial.run().await) });
         }
         let Some(ended) = running.join_next().await else { break };
         let (seed, outcome) = ended.expect("a trial never panics");
-        sweep.ended(seed, outcome);
+        sweep.ended(seed, outcome, &options.draw);
     }
     sweep.summary();
     let missed = sweep.missed();
@@ -80,7 +84,7 @@ pub async fn run(options: Options) -> ExitCode {
 }
 
 impl Sweep {
-    fn ended(&mut self, seed: u64, outcome: Outcome) {
+    fn ended(&mut self, seed: u64, outcome: Outcome, draw: &DrawOptions) {
         match outcome {
             Outcome::Ended(report) if report.violations.is_empty() => {
                 self.passed += 1;
@@ -91,7 +95,8 @@ impl Sweep {
                 self.failed.push(seed);
                 self.sums.add(&report);
                 report.violations.iter().for_each(|violation| println!("violated: {violation}"));
-                println!("{} (make sim-seed SEED={seed} tells the story)", report.verdict());
+                let arguments = draw.argument().map(|argument| format!(" ARGS={argument}")).unwrap_or_default();
+                println!("{} (make sim-seed SEED={seed}{arguments} tells the story)", report.verdict());
             }
             Outcome::Broken(words) => {
                 self.failed.push(seed);

@@ -27,10 +27,13 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use crate::draw::{Workload, Workloads};
 use crate::history::History;
 use crate::operator::RoomCalls;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END, has_nats, is_closed};
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -49,6 +52,8 @@ const ADMINS: u32 = 3;
 const ADMINS_UNTIL: Duration = Duration::from_secs(28);
 /// When the reader that replays begins.
 const REPLAY_FROM: Duration = Duration::from_secs(12);
+/// The least time from the last write to the end of a run, at which no append may be in flight.
+const SETTLE_DELAY: Duration = Duration::from_secs(1);
 
 /// The history that all clients of a run share; the simulation has one thread.
 pub type SharedHistory = Rc<RefCell<History>>;
@@ -71,75 +76,64 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
 }
 
 /// All clients of a run, from the first topic to the last read.
-pub async fn run(seed: u64, nodes: u32, calls: RoomCalls, history: SharedHistory) -> turmoil::Result {
-    if is_closed(seed) {
+pub async fn run(
+    seed: u64,
+    nodes: u32,
+    workloads: Workloads,
+    calls: RoomCalls,
+    history: SharedHistory,
+) -> turmoil::Result {
+    let has = |workload: Workload| workloads.contains(&workload);
+    if has(Workload::Logins) {
         logins::prepare(&history).await;
     }
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = JoinSet::new();
     // First, so that the streams are among the partitions that faults pick.
-    if has_nats(seed) {
+    if has(Workload::Nats) {
         tasks.spawn_local(nats::run(seed, history.clone()));
     }
-    if streams::is_enabled(seed) {
+    if has(Workload::Redis) {
         tasks.spawn_local(streams::run(seed, calls, history.clone()));
     }
-    let with_groups = groups::is_enabled(seed);
-    create_topics(nodes, with_groups).await;
-    let with_queues = queues::is_enabled(seed);
-    if with_queues {
+    create_topics(nodes, &workloads).await;
+    if has(Workload::Queues) {
         queues::prepare(seed, nodes, &history).await;
     }
     history.borrow_mut().tell(now(), "the topics exist");
+
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xC11E);
-    if !with_queues {
-        probes::spawn(nodes, &history, &mut rng, &mut tasks).await;
-    }
-    if library::is_enabled(seed) {
-        tasks.spawn_local(library::run(seed, history.clone()));
-    }
-    spawn_producers(nodes, &history, &mut tasks);
-    let shared = admin::Shared::default();
-    for number in 0..ADMINS {
-        let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(admin::Admin::new(number, nodes, history.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
-    }
-    for (nth, topic) in (0..).zip([TOPICS[1], TABLE]) {
-        let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(trim::run(nodes, nth, topic, history.clone(), rng, ADMINS_UNTIL));
-    }
-    for node in 1..=nodes {
-        for question in [monitor::Question::Ends, monitor::Question::Epochs] {
-            let rng = SmallRng::seed_from_u64(rng.random());
-            tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), rng, WORKLOAD_END));
+    for workload in &workloads {
+        match workload {
+            Workload::Log => spawn_log(nodes, &history, &mut rng, &mut tasks),
+            Workload::Table => spawn_table(nodes, &history, &mut rng, &mut tasks),
+            Workload::Admins => spawn_admins(nodes, &history, &mut rng, &mut tasks),
+            Workload::Groups => groups::spawn(nodes, &history, &mut rng, &mut tasks),
+            Workload::Queues => queues::spawn(nodes, &history, &mut rng, &mut tasks),
+            Workload::Probes => probes::spawn(nodes, &history, &mut rng, &mut tasks).await,
+            Workload::Library => {
+                tasks.spawn_local(library::run(seed, history.clone()));
+            }
+            Workload::Logins => {
+                logins::spawn(&history, &mut rng, &mut tasks);
+                tenant::spawn(&history, &mut rng, &mut tasks).await;
+            }
+            Workload::Redis | Workload::Nats => {}
         }
     }
-    for _ in 0..WRITERS {
-        let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(table::write(nodes, history.clone(), rng, WORKLOAD_END));
-    }
-    if with_groups {
-        groups::spawn(nodes, &history, &mut rng, &mut tasks);
-    }
-    if with_queues {
-        queues::spawn(nodes, &history, &mut rng, &mut tasks);
-    }
-    if is_closed(seed) {
-        logins::spawn(&history, &mut rng, &mut tasks);
-        tenant::spawn(&history, &mut rng, &mut tasks).await;
-    }
-    tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
-    tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));
-    tasks.spawn_local(read::follow::tail(nodes, history.clone(), WORKLOAD_END));
-    tasks.spawn_local(read::tail(nodes, history.clone(), WORKLOAD_END));
-    tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, WORKLOAD_END));
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
-    read_everything(seed, nodes, history).await;
+
+    // Some workloads end early, but the checkers of liveness need the whole time.
+    sleep(WORKLOAD_END.saturating_sub(now())).await;
+    let end = now() + SETTLE_DELAY;
+    read_everything(nodes, &workloads, history).await;
+    sleep(end.saturating_sub(now())).await;
     Ok(())
 }
 
-fn spawn_producers(nodes: u32, history: &SharedHistory, tasks: &mut tokio::task::JoinSet<()>) {
+fn spawn_log(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
+    let mut fresh = || SmallRng::seed_from_u64(rng.random());
     for number in 0..PRODUCERS {
         let history = history.clone();
         tasks
@@ -148,26 +142,62 @@ fn spawn_producers(nodes: u32, history: &SharedHistory, tasks: &mut tokio::task:
     for number in LOOSE {
         tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(WORKLOAD_END));
     }
+    tasks.spawn_local(trim::run(nodes, 0, TOPICS[1], history.clone(), fresh(), ADMINS_UNTIL));
+
+    for node in 1..=nodes {
+        for question in [monitor::Question::Ends, monitor::Question::Epochs] {
+            tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), fresh(), WORKLOAD_END));
+        }
+    }
+    tasks.spawn_local(read::follow::tail(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(read::tail(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, WORKLOAD_END));
 }
 
-async fn create_topics(nodes: u32, with_groups: bool) {
-    if with_groups {
+fn spawn_table(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
+    let mut fresh = || SmallRng::seed_from_u64(rng.random());
+    for _ in 0..WRITERS {
+        tasks.spawn_local(table::write(nodes, history.clone(), fresh(), WORKLOAD_END));
+    }
+    tasks.spawn_local(trim::run(nodes, 1, TABLE, history.clone(), fresh(), ADMINS_UNTIL));
+    tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
+    tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));
+}
+
+fn spawn_admins(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
+    let shared = admin::Shared::default();
+    for number in 0..ADMINS {
+        let rng = SmallRng::seed_from_u64(rng.random());
+        tasks.spawn_local(admin::Admin::new(number, nodes, history.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
+    }
+}
+
+async fn create_topics(nodes: u32, workloads: &Workloads) {
+    if workloads.contains(&Workload::Groups) {
         groups::prepare(nodes).await;
     }
-    for topic in TOPICS.into_iter().chain([TABLE]).chain(with_groups.then_some(JOBS)) {
-        admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
+    let topics =
+        [(Workload::Log, TOPICS[0]), (Workload::Log, TOPICS[1]), (Workload::Table, TABLE), (Workload::Groups, JOBS)];
+    for (workload, topic) in topics {
+        if workloads.contains(&workload) {
+            admin::create(nodes, topic.name, topic.partitions, &configs(topic.name)).await;
+        }
     }
 }
 
-async fn read_everything(seed: u64, nodes: u32, history: SharedHistory) {
+async fn read_everything(nodes: u32, workloads: &Workloads, history: SharedHistory) {
     history.borrow_mut().tell(now(), "every batch is acknowledged; reading everything");
-    if groups::is_enabled(seed) {
+    if workloads.contains(&Workload::Groups) {
         groups::everything(nodes, history.clone()).await;
     }
-    if queues::is_enabled(seed) {
+    if workloads.contains(&Workload::Queues) {
         queues::everything(nodes, history.clone()).await;
     }
-    table::everything(nodes, history.clone(), Duration::ZERO).await;
-    read::everything(nodes, history.clone()).await;
-    read::follow::everything(nodes, history).await;
+    if workloads.contains(&Workload::Table) {
+        table::everything(nodes, history.clone(), Duration::ZERO).await;
+    }
+    if workloads.contains(&Workload::Log) {
+        read::everything(nodes, history.clone()).await;
+        read::follow::everything(nodes, history).await;
+    }
 }

@@ -18,6 +18,7 @@ use crate::checker::streams_agree::StreamsAgree;
 use crate::clock::EPOCH_MS;
 use crate::cluster::{Machine, State, View};
 use crate::disk::Disks;
+use crate::draw::Workload;
 use crate::excuse::Excuses;
 use crate::fault::Fault;
 use crate::history::History;
@@ -25,7 +26,7 @@ use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
 use crate::operator::{RoomCall, RoomCalls};
-use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_nats, has_secret, is_closed};
+use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_secret};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
@@ -78,11 +79,12 @@ pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
     panics::watch();
     let mut world = World::new(seed, schedule, history.clone());
     let (caller, calls) = mpsc::channel(1);
-    world.sim.client("clients", workload::run(seed, NODES, RoomCalls(caller), history.clone()));
-    world.go(schedule, calls, is_closed(seed).then(|| Administrator::new(seed)));
+    let workloads = schedule.setup.workloads.clone();
+    world.sim.client("clients", workload::run(seed, NODES, workloads, RoomCalls(caller), history.clone()));
+    world.go(schedule, calls, schedule.has(Workload::Logins).then(|| Administrator::new(seed)));
     drop(world);
     let mut history = history.take();
-    check(seed, &mut history);
+    check(schedule, &mut history);
     history
 }
 
@@ -94,7 +96,6 @@ impl World {
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
         let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
-        // The seed's other remainders choose the workloads, so both releases meet each of them.
         let older = if seed % 5 < 3 { Formats::PREVIOUS } else { Formats::BASELINE };
         let mut world = Self {
             sim,
@@ -109,8 +110,8 @@ impl World {
             older,
         };
         for machine in &mut world.machines {
-            machine.has_nats = has_nats(seed);
-            if has_secret(seed) {
+            machine.has_nats = schedule.has(Workload::Nats);
+            if has_secret(seed) || schedule.has(Workload::Logins) {
                 machine.rekey(SECRETS[0]);
             }
         }
@@ -429,12 +430,14 @@ impl World {
         if nth == 0 { Some(GroupId::CONTROLLER) } else { self.nth_group(nth) }
     }
 
-    /// The group of the `nth` partition of all topics, counted from 1.
+    /// The group of the `nth` partition of all topics, counted from 1, and round again if a run has fewer.
     fn nth_group(&self, nth: u32) -> Option<GroupId> {
         let images = self.views().into_iter().filter_map(|view| Some(view.rooms?.image()));
         let image = images.max_by_key(|image| image.version)?;
         let groups = image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.group));
-        groups.collect::<BTreeSet<_>>().into_iter().nth(nth.checked_sub(1)? as usize)
+        let groups: BTreeSet<GroupId> = groups.collect();
+        let place = (nth.checked_sub(1)? as usize).checked_rem(groups.len())?;
+        groups.into_iter().nth(place)
     }
 
     fn machine(&mut self, node: u32) -> &mut Machine {
@@ -464,17 +467,24 @@ fn build(seed: u64, rng: &mut SmallRng) -> turmoil::Sim<'static> {
     builder.build()
 }
 
-fn check(seed: u64, history: &mut History) {
-    if history.acknowledged.is_empty() {
+fn check(schedule: &Schedule, history: &mut History) {
+    let has_log = schedule.has(Workload::Log);
+    if (has_log && history.acknowledged.is_empty())
+        || (schedule.has(Workload::Table) && history.table.acknowledged.is_empty())
+    {
         history.violate(END, "the workload acknowledged nothing: the run proves nothing".to_string());
     }
-    if is_closed(seed) && history.logins.life(Credential::Anonymous).revoked.is_none() {
+    if schedule.has(Workload::Logins) && history.logins.life(Credential::Anonymous).revoked.is_none() {
         history.violate(END, "logins were never required: the run proves nothing".to_string());
     }
     if !history.violations.is_empty() {
         return;
     }
-    for (name, check) in checker::ALL {
+    let mut checkers = checker::ALL.to_vec();
+    if has_log {
+        checkers.push(checker::FRESH_WRITES);
+    }
+    for (name, check) in checkers {
         for violation in check(history) {
             history.violate(END, format!("{name}: {violation}"));
         }

@@ -2,13 +2,12 @@
 //! decides everything. Runs the commands that a person would; `make test-long` sweeps more.
 #![forbid(unsafe_code)]
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-const FIRST_SEEDS: u64 = 12;
-const LAST_SEED: u64 = 500;
-/// The seeds with clients of NATS begin after this one.
-const BEFORE_NATS: u64 = 1_000_000;
+const FIRST_SEEDS: u64 = 14;
+const LAST_SEED: u64 = 600;
 
 /// Runs a command of the simulation; its output is shown if it fails.
 fn succeeds(arguments: &[&str]) -> bool {
@@ -38,14 +37,20 @@ fn further_seeds_keep_every_promise() {
 }
 
 #[test]
-fn the_first_seeds_of_nats_keep_every_promise() {
-    sweep(&format!("{}..{}", BEFORE_NATS + 1, BEFORE_NATS + 2));
-}
+fn every_pair_of_workloads_meets_in_the_first_seeds() {
+    let seeds = format!("1..{LAST_SEED}");
+    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["workloads", "--seeds", &seeds]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let draws: Vec<BTreeSet<&str>> = text.lines().map(|line| line.split([' ', ',']).skip(1).collect()).collect();
+    let all: BTreeSet<&str> = draws.iter().flatten().copied().collect();
+    assert!(all.len() >= 10, "the seeds draw only {all:?}");
 
-#[test]
-#[ignore = "test-long: slow"]
-fn further_seeds_of_nats_keep_every_promise() {
-    sweep(&format!("{}..{}", BEFORE_NATS + 3, BEFORE_NATS + 100));
+    for one in &all {
+        for other in &all {
+            let meet = draws[..FIRST_SEEDS as usize].iter().any(|draw| draw.contains(one) && draw.contains(other));
+            assert!(meet, "{one} never meets {other}: choose another SALT in sim/src/draw.rs");
+        }
+    }
 }
 
 #[test]
@@ -71,9 +76,9 @@ fn seeds_that_once_failed_pass() {
     for line in lines {
         let (seed, file) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         let file = folder.join(file).display().to_string();
-        let schedule = if file.ends_with(".jsonl") { vec!["--schedule", &file] } else { Vec::new() };
-        let is_swept = seed.parse().is_ok_and(|seed: u64| seed <= LAST_SEED);
-        if schedule.is_empty() && (is_swept || std::env::var_os("FLOTILLA_LONG").is_none()) {
+        let has_schedule = file.ends_with(".jsonl");
+        let schedule = if has_schedule { vec!["--schedule", &file] } else { vec!["--old-draw"] };
+        if !has_schedule && std::env::var_os("FLOTILLA_LONG").is_none() {
             continue;
         }
         assert!(succeeds(&[&["seed", seed], schedule.as_slice()].concat()), "{line} fails again");

@@ -28,7 +28,7 @@ pub const METADATA_VERSION: i16 = 12;
 const SASL_VERSION: i16 = 1;
 
 thread_local! {
-    /// The login of every [`Client`] on its new connections; the simulation has one thread.
+    /// The login of every Kafka, Redis and NATS client on its new connections; the simulation has one thread.
     pub static LOGIN: Cell<Option<Password>> = const { Cell::new(None) };
 }
 

@@ -35,11 +35,6 @@ const GIVE_UP: Duration = Duration::from_secs(48);
 /// The most members of a group at a time. Members in the last slot are often short-lived.
 const SLOTS: u32 = 4;
 
-/// Whether there are groups in the run of `seed`: they cost a third of a run, so one in four goes without.
-pub fn is_enabled(seed: u64) -> bool {
-    !seed.is_multiple_of(4)
-}
-
 /// Sets the group configs and creates the coordinator shards. Runs before any topic is created.
 pub async fn prepare(nodes: u32) {
     let mut client = Client::new(nodes, 0);

@@ -21,7 +21,7 @@ use super::{PAUSE, SharedHistory, admin, now};
 use crate::clock::EPOCH_MS;
 use crate::history::library::Call;
 use crate::history::streams::{Acknowledgement, Delivery, KEYED};
-use crate::plan::{AMQP_PORT, HEAL, NODES, Password, host, is_closed};
+use crate::plan::{AMQP_PORT, HEAL, NODES, Password, host};
 
 const PLAIN: &str = "tasks";
 const ORDERED: &str = "accounts";
@@ -37,11 +37,6 @@ const DEDUP: Duration = Duration::from_secs(24 * 60 * 60);
 const SLOW: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_secs(1);
 const GIVE_UP: Duration = Duration::from_secs(46);
-
-/// Whether the run of `seed` has the library: those that have `probes` and no streams, unless they require logins.
-pub fn is_enabled(seed: u64) -> bool {
-    seed % 6 == 4 && !is_closed(seed)
-}
 
 pub async fn run(seed: u64, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x11B5);

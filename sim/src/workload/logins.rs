@@ -37,7 +37,7 @@ enum Caller {
     Node,
 }
 
-/// Waits until the workload has its user, and lets its Kafka clients log in from then on. Its AMQP clients always do.
+/// Waits until the workload has its user, and lets all its clients log in from then on. Those of AMQP always do.
 pub async fn prepare(history: &SharedHistory) {
     while history.borrow_mut().logins.life(Credential::Password(Password::WORKLOAD)).granted.is_none() {
         sleep(PAUSE).await;

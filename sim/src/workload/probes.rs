@@ -1,5 +1,4 @@
-//! Probes of single rules of queues, for the runs without the workload of `queues`. Each has a queue of its own, and
-//! only records what it sees.
+//! Probes of single rules of queues. Each has a queue of its own, and only records what it sees.
 
 mod bounded;
 mod hung;

@@ -68,14 +68,9 @@ pub const KINDS: [Kind; 5] = [
 /// The dead-letter queue.
 const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2, ..PLAIN };
 
-/// Whether the run of `seed` has queues. One run in three has the cheaper `probes` instead.
-pub fn is_enabled(seed: u64) -> bool {
-    seed % 3 != 1
-}
-
 /// Makes the queues of this seed, through any node.
 pub async fn prepare(seed: u64, nodes: u32, history: &SharedHistory) {
-    // The checkers read the whole logs, so settled messages must not give way on a full disk. For the probes they do.
+    // The checkers read the whole logs, so settled messages must not give way on a full disk.
     admin::configure_cluster(nodes, &[("log.retention.ms", "-1".to_owned())]).await;
 
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);

@@ -21,7 +21,7 @@ use super::{SharedHistory, admin, now, probes};
 use crate::checker::streams_drain;
 use crate::history::streams::{KEYED, LIMITED};
 use crate::operator::RoomCalls;
-use crate::plan::{NODES, is_closed};
+use crate::plan::NODES;
 use client::Client;
 
 const STREAM: &str = "events";
@@ -45,11 +45,6 @@ enum Limit {
     Length,
     /// `retention.bytes` of the stream's topic.
     Bytes,
-}
-
-/// Whether the run of `seed` has streams: every second one that has `probes`, unless it requires logins.
-pub fn is_enabled(seed: u64) -> bool {
-    seed % 6 == 1 && !is_closed(seed)
 }
 
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use anyhow::Context;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
 use crate::plan::{NATS_PORT, NODES, host};
+use crate::workload::client::LOGIN;
 use crate::workload::{PAUSE, SharedHistory, now};
 
 /// Longer than a gateway waits for one leader, so that clients see its second attempt.
 const DEADLINE: Duration = Duration::from_secs(6);
-const CONNECT: &str = r#"CONNECT {"verbose":false,"headers":true,"no_responders":true,"protocol":1}"#;
 
 /// What the server sends. A PONG is a message without a subject.
 #[derive(Clone, Default)]
@@ -148,7 +148,8 @@ impl Client {
             Some(open) => open,
             None => {
                 let mut socket = TcpStream::connect((host(self.node).as_str(), NATS_PORT)).await?;
-                socket.write_all(format!("{CONNECT}\r\nSUB _INBOX.{:x}.* inbox\r\n", self.name).as_bytes()).await?;
+                let greeting = format!("CONNECT {}\r\nSUB _INBOX.{:x}.* inbox\r\n", connect_options(), self.name);
+                socket.write_all(greeting.as_bytes()).await?;
                 BufReader::new(socket)
             }
         };
@@ -158,6 +159,15 @@ impl Client {
         while !take(read(connection).await?) {}
         Ok(())
     }
+}
+
+fn connect_options() -> Value {
+    let mut options = json!({"verbose": false, "headers": true, "no_responders": true, "protocol": 1});
+    if let Some(login) = LOGIN.get() {
+        options["user"] = login.name().into();
+        options["pass"] = login.text().into();
+    }
+    options
 }
 
 /// Only the error of a line `-ERR` is a `String`.

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
 use crate::plan::{NODES, REDIS_PORT, host};
+use crate::workload::client::LOGIN;
 use crate::workload::{PAUSE, SharedHistory, now};
 
 /// Longer than a gateway waits for one leader, so that clients see its second attempt.
@@ -101,15 +102,25 @@ impl Client {
     async fn exchange(&mut self, command: &str) -> anyhow::Result<Reply> {
         let connection = match self.connection.take() {
             Some(open) => open,
-            None => self.connect().await?,
+            None => {
+                let mut new = self.connect().await?;
+                if let Some(login) = LOGIN.get() {
+                    let reply = ask(&mut new, &format!("AUTH {} {}", login.name(), login.text())).await?;
+                    if matches!(reply, Reply::Error(_)) {
+                        return Ok(reply);
+                    }
+                }
+                new
+            }
         };
-        let connection = self.connection.insert(connection);
-
-        let words: Vec<String> =
-            command.split_whitespace().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).await?;
-        read(connection).await
+        ask(self.connection.insert(connection), command).await
     }
+}
+
+async fn ask(connection: &mut BufReader<TcpStream>, command: &str) -> anyhow::Result<Reply> {
+    let words: Vec<String> = command.split_whitespace().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).await?;
+    read(connection).await
 }
 
 async fn read(connection: &mut BufReader<TcpStream>) -> anyhow::Result<Reply> {

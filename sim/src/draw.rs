@@ -1,0 +1,132 @@
+//! Which workloads a run has. A seed draws each by itself, so that every pair of them meets.
+//! Invariant: a new workload at the end of [`Workload`] leaves the draw of the others as it is.
+
+use std::collections::BTreeSet;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::entropy::mix;
+use crate::plan::keeps_a_link_cut;
+
+/// With this value the seeds of `make test` cover every pair, which a test checks.
+const SALT: u64 = 0x9040;
+
+/// Clients that need no others, with their topics or queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Workload {
+    /// Kafka producers, readers and monitors.
+    Log,
+    /// Writers and readers of a compacted topic.
+    Table,
+    /// Clients that create, change and delete topics.
+    Admins,
+    /// Kafka consumer groups.
+    Groups,
+    /// AMQP publishers and consumers.
+    Queues,
+    /// Probes of single rules of queues.
+    Probes,
+    /// A Redis stream with its groups, and a queue that is ordered by key.
+    Redis,
+    /// The Rust library.
+    Library,
+    /// JetStream, a bucket and core NATS.
+    Nats,
+    /// Users and rules change, and all clients log in.
+    Logins,
+}
+
+pub type Workloads = BTreeSet<Workload>;
+
+impl Workload {
+    /// How many of a hundred seeds draw the workload.
+    fn percent(self) -> u64 {
+        match self {
+            Self::Log => 75,
+            Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
+            Self::Probes | Self::Redis | Self::Library | Self::Nats => 33,
+            // A run with logins has no upgrade, and hardly any damage.
+            Self::Logins => 15,
+        }
+    }
+}
+
+/// Other workloads than a seed's own.
+#[derive(Clone, clap::Args)]
+pub struct DrawOptions {
+    /// These workloads instead of the seed's own: `log,redis`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    workloads: Vec<Workload>,
+    /// The workloads that the seed has in release 0.2.0.
+    #[arg(long, conflicts_with = "workloads")]
+    old_draw: bool,
+}
+
+impl DrawOptions {
+    pub fn workloads(&self, seed: u64) -> Workloads {
+        if self.old_draw {
+            old(seed)
+        } else if self.workloads.is_empty() {
+            of(seed)
+        } else {
+            self.workloads.iter().copied().collect()
+        }
+    }
+
+    /// The argument that says the same to another process.
+    pub fn argument(&self) -> Option<String> {
+        if self.old_draw {
+            return Some("--old-draw".to_owned());
+        }
+        (!self.workloads.is_empty()).then(|| format!("--workloads={}", names(&self.workloads)))
+    }
+}
+
+/// The workloads of `seed`: at least one.
+pub fn of(seed: u64) -> Workloads {
+    let is_drawn = |workload: &Workload| mix(mix(seed ^ SALT) ^ (*workload as u64)) % 100 < workload.percent();
+    let mut drawn: Workloads = Workload::value_variants().iter().copied().filter(is_drawn).collect();
+    if keeps_a_link_cut(seed) {
+        drawn.insert(Workload::Probes);
+    }
+    if drawn.is_empty() {
+        drawn.insert(Workload::Log);
+    }
+    drawn
+}
+
+/// The workloads of `seed` in release 0.2.0, which its regressions and its schedule files rely on.
+pub fn old(seed: u64) -> Workloads {
+    let is_closed = seed % 11 == 8;
+    let is_drawn = |workload: &Workload| match workload {
+        Workload::Log | Workload::Table | Workload::Admins => true,
+        Workload::Groups => !seed.is_multiple_of(4),
+        Workload::Queues => seed % 3 != 1,
+        Workload::Probes => seed % 3 == 1,
+        Workload::Redis => seed % 6 == 1 && !is_closed,
+        Workload::Library => seed % 6 == 4 && !is_closed,
+        Workload::Nats => seed > 1_000_000 && !is_closed,
+        Workload::Logins => is_closed,
+    };
+    Workload::value_variants().iter().copied().filter(is_drawn).collect()
+}
+
+/// The workloads as `--workloads` takes them.
+pub fn names<'a>(workloads: impl IntoIterator<Item = &'a Workload>) -> String {
+    let values = workloads.into_iter().filter_map(Workload::to_possible_value);
+    values.map(|value| value.get_name().to_owned()).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_draw_stays() {
+        assert_eq!(names(&old(1)), "log,table,admins,groups,probes,redis");
+        assert_eq!(names(&old(8)), "log,table,admins,queues,logins");
+        assert_eq!(names(&old(1_000_012)), "log,table,admins,probes,library,nats");
+    }
+}
