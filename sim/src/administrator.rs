@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use crate::cluster::{State, View};
 use crate::history::History;
 use crate::history::logins::Credential;
-use crate::plan::{BEGIN_MS, GRACE, HEAL, MACHINES, OLD_SECRET, Password};
+use crate::plan::{BEGIN_MS, GRACE, MACHINES, OLD_SECRET, Password, heal_time};
 use rules::{RuleMaker, allowing};
 
 /// Between two requests.
@@ -102,7 +102,7 @@ impl Administrator {
     pub fn new(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xAD31);
         Self {
-            close_at: Duration::from_millis(rng.random_range(CLOSE_MS)),
+            close_at: Duration::from_millis(rng.random_range(CLOSE_MS)).min(heal_time()),
             rng,
             next_request: Duration::ZERO,
             requests: Vec::new(),
@@ -125,7 +125,7 @@ impl Administrator {
         note_void(at, views, history);
         self.rule_maker.act(at, views, history);
 
-        if (self.next_request..HEAL + GRACE).contains(&at) {
+        if (self.next_request..heal_time() + GRACE).contains(&at) {
             self.request(at, views, history);
         }
     }

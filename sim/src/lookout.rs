@@ -11,7 +11,7 @@ use crate::checker::ready::EveryNodeReady;
 use crate::cluster::{State, View};
 use crate::fault::Fault;
 use crate::history::History;
-use crate::plan::{HEAL, NODES};
+use crate::plan::{NODES, heal_time};
 
 /// The interval between observations.
 const LOOK: Duration = Duration::from_millis(10);
@@ -147,7 +147,7 @@ impl Lookout {
 
     /// Counts a node that joined while faults went on.
     fn look_joined(&mut self, at: Duration, view: &View, history: &mut History) {
-        let joins = view.node > NODES && at < HEAL && !self.joined;
+        let joins = view.node > NODES && at < heal_time() && !self.joined;
         if joins && view.is_ready() {
             self.joined = true;
             history.tell(at, format!("node {} has joined", view.node));

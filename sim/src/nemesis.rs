@@ -131,7 +131,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
 /// The schedule of a seed for a cluster that `nodes` founded.
 pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let is_closed = workloads.contains(&Workload::Logins);
-    let setup = Setup { workloads };
+    let setup = Setup { workloads, ..Setup::default() };
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
     if keeps_a_link_cut(seed) {

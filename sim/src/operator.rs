@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::checker::operations_finish::OVER;
+use crate::checker::operations_finish::operations_deadline;
 use crate::fault::Fault;
 use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
@@ -93,6 +93,6 @@ pub fn put_in_order(at: Duration, rooms: Rooms) -> Option<BoxFuture<'static, ()>
     if image.feature(STORAGE_VERSION) < STORAGE_VERSION.max {
         return work(&Fault::Finalize, rooms, |_| None);
     }
-    let out_of_service = *image.duties.keys().next().filter(|_| at >= OVER)?;
+    let out_of_service = *image.duties.keys().next().filter(|_| at >= operations_deadline())?;
     work(&Fault::Recommission { node: out_of_service.0 }, rooms, |_| None)
 }

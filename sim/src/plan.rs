@@ -1,20 +1,36 @@
 //! What every run has in common: its timetable, its nodes, and the names of its topics, queues and consumer groups.
 //! The nemesis, the workload and the checkers all read it, so it imports none of them.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use wire::sasl::Plain;
 
 /// When the faults begin: the cluster has formed and the topics exist.
 pub const BEGIN_MS: u64 = 6_000;
-/// When the last fault is healed.
+/// When the last fault is healed, unless the schedule names an earlier time.
 pub const HEAL_MS: u64 = 26_000;
-/// [`HEAL_MS`] as a duration.
-pub const HEAL: Duration = Duration::from_millis(HEAL_MS);
 /// The time after healing by which the cluster must work again.
 pub const GRACE: Duration = Duration::from_secs(5);
+
+thread_local! {
+    static HEAL_TIME: Cell<Duration> = const { Cell::new(Duration::from_millis(HEAL_MS)) };
+}
+
+/// Moves the timetable, before a run begins; the simulation has one thread.
+pub fn set_heal_time(at: Duration) {
+    HEAL_TIME.set(at);
+}
+
+/// When the last fault of this run is healed. From then on, clients behave well too.
+pub fn heal_time() -> Duration {
+    HEAL_TIME.get()
+}
+
 /// Clients start no new work after this time, which is well after healing.
-pub const WORKLOAD_END: Duration = Duration::from_secs(34);
+pub fn workload_end() -> Duration {
+    heal_time() + Duration::from_secs(8)
+}
 
 /// The number of nodes that found the cluster.
 pub const NODES: u32 = 3;

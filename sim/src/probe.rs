@@ -23,7 +23,7 @@ use crate::disk::Disks;
 use crate::fault::Fault;
 use crate::history::History;
 use crate::history::operation::{Action, Kind};
-use crate::plan::{GRACE, HEAL, LEDGER, LEDGER_BYTES};
+use crate::plan::{GRACE, LEDGER, LEDGER_BYTES, heal_time};
 use model::controller::Image;
 use model::partition::PartitionMachine;
 use model::{GroupId, ReplicaId};
@@ -155,13 +155,15 @@ impl Probe {
         if round {
             self.look_sleepers(at, views, history);
         }
-        if at < HEAL + GRACE && views.iter().any(|view| view.rooms.is_none() && !self.damaged.contains(&view.node)) {
+        if at < heal_time() + GRACE
+            && views.iter().any(|view| view.rooms.is_none() && !self.damaged.contains(&view.node))
+        {
             self.last_start = at;
         }
         if at >= self.next_replicas {
             self.next_replicas = at + REPLICAS;
             self.look_replicas(at, views, disks, history);
-            if at >= self.last_start.max(HEAL) + GRACE {
+            if at >= self.last_start.max(heal_time()) + GRACE {
                 self.look_healed(at, views, history, false);
             }
         }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::draw::{self, Workload, Workloads};
 use crate::fault::Fault;
+use crate::plan::{BEGIN_MS, HEAL_MS};
 
 /// The assumed duration of a fault without an explicit end.
 const AFTERMATH_MS: u64 = 3_000;
@@ -41,6 +42,12 @@ impl Act {
 #[serde(deny_unknown_fields)]
 pub struct Setup {
     pub workloads: Workloads,
+    /// An earlier time of healing than [`HEAL_MS`], which shortens the run by as much.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heal_ms: Option<u64>,
+    /// Runs a forked majority instead of the clients and their faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fork: bool,
 }
 
 /// The setup and all acts of a run.
@@ -56,6 +63,11 @@ impl Schedule {
     pub fn new(mut acts: Vec<Act>) -> Self {
         acts.sort_by_key(|act| act.at_ms);
         Self { setup: Setup::default(), acts }
+    }
+
+    /// The schedule of a forked majority.
+    pub fn fork() -> Self {
+        Self { setup: Setup { fork: true, ..Setup::default() }, acts: Vec::new() }
     }
 
     pub fn has(&self, workload: Workload) -> bool {
@@ -104,10 +116,10 @@ impl Schedule {
     /// gets the workloads that `seed` has there.
     ///
     /// # Errors
-    /// No such file, or a line that is no act.
+    /// No such file, a line that is no act, or a time of healing that does not fit.
     pub fn read(path: &Path, seed: u64) -> anyhow::Result<Self> {
         let text = fs::read_to_string(path).with_context(|| format!("schedule {}", path.display()))?;
-        let mut setup = Setup { workloads: draw::old(seed) };
+        let mut setup = Setup { workloads: draw::old(seed), ..Setup::default() };
         let mut acts = Vec::new();
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
             let place = || format!("{} line {}: {line}", path.display(), number + 1);
@@ -117,7 +129,13 @@ impl Schedule {
                 acts.push(serde_json::from_str::<Act>(line).with_context(place)?);
             }
         }
-        Ok(Self { setup, ..Self::new(acts) })
+
+        let schedule = Self { setup, ..Self::new(acts) };
+        if let Some(heal_ms) = schedule.setup.heal_ms {
+            let fits = (BEGIN_MS..=HEAL_MS).contains(&heal_ms) && schedule.healed() <= Duration::from_millis(heal_ms);
+            anyhow::ensure!(fits, "{}: heal_ms must be from {BEGIN_MS} to {HEAL_MS}, after all faults", path.display());
+        }
+        Ok(schedule)
     }
 
     /// Writes the setup, and one line per act.
@@ -166,6 +184,7 @@ mod tests {
         let mut schedule =
             Schedule::new(vec![act(5, Some(9), slow), act(7, None, Fault::ClockJump { node: 1, by_ms: -3 })]);
         schedule.setup.workloads = [Workload::Nats, Workload::Logins].into();
+        schedule.setup.heal_ms = Some(BEGIN_MS);
         let path = std::env::temp_dir().join(format!("flotilla-schedule-{}.jsonl", std::process::id()));
         schedule.write(&path).unwrap();
         let read = Schedule::read(&path, 1);

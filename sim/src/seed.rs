@@ -37,6 +37,9 @@ pub struct Options {
     /// Runs a forked majority instead of the clients and their faults.
     #[arg(long, conflicts_with = "schedule")]
     fork: bool,
+    /// Ends the run at the first broken promise.
+    #[arg(long)]
+    fail_fast: bool,
     /// Plants this bug first. Needs the feature `planted`.
     #[arg(long, value_parser = mutants::parse_bug)]
     planted: Option<Bug>,
@@ -57,7 +60,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let seed = options.seed;
     let schedule = match &options.schedule {
         Some(path) => Schedule::read(path, seed)?,
-        None if options.fork => Schedule::default(),
+        None if options.fork => Schedule::fork(),
         None => nemesis::schedule(seed, NODES, options.draw.workloads(seed)),
     };
     if let Some(path) = &options.write_schedule {
@@ -75,7 +78,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         history = History::with_events(BufWriter::new(file));
     }
     entropy::seed(seed);
-    let mut history = if options.fork { world::fork::run(seed, history) } else { world::run(seed, &schedule, history) };
+    let mut history = if schedule.setup.fork {
+        world::fork::run(seed, history)
+    } else {
+        world::run(seed, &schedule, options.fail_fast, history)
+    };
     history.flush_events()?;
     if let Some(path) = &options.history {
         let file = File::create(path).with_context(|| format!("history {}", path.display()))?;

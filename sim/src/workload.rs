@@ -33,7 +33,7 @@ use tokio::time::sleep;
 use crate::draw::{Workload, Workloads};
 use crate::history::History;
 use crate::operator::RoomCalls;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, WORKLOAD_END};
+use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, heal_time, workload_end};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -48,8 +48,6 @@ const WRITERS: u32 = 2;
 const FOLLOW_FROM: Duration = Duration::from_secs(9);
 /// Clients that change topics.
 const ADMINS: u32 = 3;
-/// Admins stop before the other clients, because a request that timed out may still take effect.
-const ADMINS_UNTIL: Duration = Duration::from_secs(28);
 /// When the reader that replays begins.
 const REPLAY_FROM: Duration = Duration::from_secs(12);
 /// The least time from the last write to the end of a run, at which no append may be in flight.
@@ -61,6 +59,11 @@ pub type SharedHistory = Rc<RefCell<History>>;
 /// Simulated time.
 pub fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
+}
+
+/// Admins stop before the other clients, because a request that timed out may still take effect.
+fn admins_end() -> Duration {
+    heal_time() + Duration::from_secs(2)
 }
 
 /// Timestamps mean nothing here, so retention by time is off. Logs are short, so segments are small.
@@ -125,7 +128,7 @@ pub async fn run(
     }
 
     // Some workloads end early, but the checkers of liveness need the whole time.
-    sleep(WORKLOAD_END.saturating_sub(now())).await;
+    sleep(workload_end().saturating_sub(now())).await;
     let end = now() + SETTLE_DELAY;
     read_everything(nodes, &workloads, history).await;
     sleep(end.saturating_sub(now())).await;
@@ -136,39 +139,40 @@ fn spawn_log(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
     for number in 0..PRODUCERS {
         let history = history.clone();
-        tasks
-            .spawn_local(async move { produce::Producer::start(number, nodes, history).await.run(WORKLOAD_END).await });
+        tasks.spawn_local(
+            async move { produce::Producer::start(number, nodes, history).await.run(workload_end()).await },
+        );
     }
     for number in LOOSE {
-        tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(WORKLOAD_END));
+        tasks.spawn_local(loose::Producer::new(number, nodes, history.clone()).run(workload_end()));
     }
-    tasks.spawn_local(trim::run(nodes, 0, TOPICS[1], history.clone(), fresh(), ADMINS_UNTIL));
+    tasks.spawn_local(trim::run(nodes, 0, TOPICS[1], history.clone(), fresh(), admins_end()));
 
     for node in 1..=nodes {
         for question in [monitor::Question::Ends, monitor::Question::Epochs] {
-            tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), fresh(), WORKLOAD_END));
+            tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), fresh(), workload_end()));
         }
     }
-    tasks.spawn_local(read::follow::tail(nodes, history.clone(), WORKLOAD_END));
-    tasks.spawn_local(read::tail(nodes, history.clone(), WORKLOAD_END));
-    tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, WORKLOAD_END));
+    tasks.spawn_local(read::follow::tail(nodes, history.clone(), workload_end()));
+    tasks.spawn_local(read::tail(nodes, history.clone(), workload_end()));
+    tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, workload_end()));
 }
 
 fn spawn_table(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
     for _ in 0..WRITERS {
-        tasks.spawn_local(table::write(nodes, history.clone(), fresh(), WORKLOAD_END));
+        tasks.spawn_local(table::write(nodes, history.clone(), fresh(), workload_end()));
     }
-    tasks.spawn_local(trim::run(nodes, 1, TABLE, history.clone(), fresh(), ADMINS_UNTIL));
-    tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, WORKLOAD_END));
-    tasks.spawn_local(table::everything(nodes, history.clone(), WORKLOAD_END));
+    tasks.spawn_local(trim::run(nodes, 1, TABLE, history.clone(), fresh(), admins_end()));
+    tasks.spawn_local(table::follow(nodes, history.clone(), FOLLOW_FROM, workload_end()));
+    tasks.spawn_local(table::everything(nodes, history.clone(), workload_end()));
 }
 
 fn spawn_admins(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
     let shared = admin::Shared::default();
     for number in 0..ADMINS {
         let rng = SmallRng::seed_from_u64(rng.random());
-        tasks.spawn_local(admin::Admin::new(number, nodes, history.clone(), shared.clone(), rng).run(ADMINS_UNTIL));
+        tasks.spawn_local(admin::Admin::new(number, nodes, history.clone(), shared.clone(), rng).run(admins_end()));
     }
 }
 

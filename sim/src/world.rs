@@ -26,7 +26,7 @@ use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
 use crate::operator::{RoomCall, RoomCalls};
-use crate::plan::{HEAL, MACHINES, NODES, SECRETS, has_secret};
+use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, set_heal_time};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::schedule::Schedule;
@@ -74,17 +74,21 @@ pub struct World {
 }
 
 /// Runs the world of `seed` with the faults of `schedule`, writes it into `history` and checks it.
-pub fn run(seed: u64, schedule: &Schedule, history: History) -> History {
+/// With `fail_fast`, the first violation ends the run.
+pub fn run(seed: u64, schedule: &Schedule, fail_fast: bool, history: History) -> History {
+    set_heal_time(Duration::from_millis(schedule.setup.heal_ms.unwrap_or(HEAL_MS)));
     let history: SharedHistory = Rc::new(RefCell::new(history));
     panics::watch();
     let mut world = World::new(seed, schedule, history.clone());
     let (caller, calls) = mpsc::channel(1);
     let workloads = schedule.setup.workloads.clone();
     world.sim.client("clients", workload::run(seed, NODES, workloads, RoomCalls(caller), history.clone()));
-    world.go(schedule, calls, schedule.has(Workload::Logins).then(|| Administrator::new(seed)));
+    world.go(schedule, fail_fast, calls, schedule.has(Workload::Logins).then(|| Administrator::new(seed)));
     drop(world);
     let mut history = history.take();
-    check(schedule, &mut history);
+    if !fail_fast || history.violations.is_empty() {
+        check(schedule, &mut history);
+    }
     history
 }
 
@@ -106,7 +110,7 @@ impl World {
             rng,
             restarts: BTreeMap::new(),
             excuses: Excuses::default(),
-            next_order: HEAL,
+            next_order: heal_time(),
             older,
         };
         for machine in &mut world.machines {
@@ -138,6 +142,7 @@ impl World {
     fn go(
         &mut self,
         schedule: &Schedule,
+        fail_fast: bool,
         mut calls: mpsc::Receiver<RoomCall>,
         mut administrator: Option<Administrator>,
     ) {
@@ -178,6 +183,7 @@ impl World {
                 administrator.act(self.now(), &views, &mut self.history.borrow_mut());
             }
             match stepped {
+                Ok(_) if fail_fast && !self.history.borrow().violations.is_empty() => break,
                 Ok(true) if lookout.waits(self.now()) => {}
                 Ok(true) => {
                     probe.finish(self.now(), &views, &self.disks, &mut self.history.borrow_mut());

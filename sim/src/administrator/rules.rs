@@ -21,7 +21,7 @@ use crate::cluster::{State, View};
 use crate::history::History;
 use crate::history::logins::Credential;
 use crate::history::rights::{Applied, Rules, Terms};
-use crate::plan::{GRACE, GUARDED, HEAL, Password, WORKLOAD_END};
+use crate::plan::{GRACE, GUARDED, Password, heal_time, workload_end};
 
 const MARKER: &str = "marker";
 /// Between two commands: long enough for most requests to meet no change.
@@ -46,7 +46,7 @@ impl RuleMaker {
         for view in views {
             self.note_applied(at, view, history);
         }
-        if !history.logins.rights.has_queue || !(self.next_request..WORKLOAD_END).contains(&at) {
+        if !history.logins.rights.has_queue || !(self.next_request..workload_end()).contains(&at) {
             return;
         }
         let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
@@ -57,7 +57,7 @@ impl RuleMaker {
 
         // Closing requires logins too, which would hide what the switch for logins does.
         let may_close = history.logins.life(Credential::Anonymous).revoked.is_some();
-        let rules = if at < HEAL + GRACE / 2 { self.choose(may_close) } else { Rules::GENEROUS };
+        let rules = if at < heal_time() + GRACE / 2 { self.choose(may_close) } else { Rules::GENEROUS };
         let number = self.requested.len();
         self.requested.push(rules);
         history.tell(at, format!("rules {number} are requested of node {node}: {rules:?}"));

@@ -5,7 +5,7 @@ use model::controller::security::Authorization;
 
 use crate::history::History;
 use crate::history::rights::{Act, Decision};
-use crate::plan::{GRACE, HEAL};
+use crate::plan::{GRACE, heal_time};
 
 pub fn check(history: &History) -> Vec<String> {
     let rights = &history.logins.rights;
@@ -15,11 +15,12 @@ pub fn check(history: &History) -> Vec<String> {
         let Some(rules) = rights.rules_of(decision).filter(|rules| rules.allow(act)) else { continue };
         if !is_admitted {
             violations.push(format!("node {node} refuses {act:?} at {from:?}, against {rules:?}"));
-        } else if from >= HEAL + GRACE && rules.mode == Authorization::Closed {
+        } else if from >= heal_time() + GRACE && rules.mode == Authorization::Closed {
             awaited.retain(|other| *other != act);
         }
     }
-    violations.extend(awaited.iter().map(|act| format!("no closed node admits {act:?} after {:?}", HEAL + GRACE)));
+    violations
+        .extend(awaited.iter().map(|act| format!("no closed node admits {act:?} after {:?}", heal_time() + GRACE)));
     violations
 }
 
@@ -32,9 +33,11 @@ mod tests {
     fn a_refusal_and_a_lasting_silence_are_seen() {
         let mut history = History::default();
         history.logins.rights.has_queue = true;
-        history.logins.rights.applied.insert(1, vec![Applied { at: HEAL, changes: 1, rules: Rules::GENEROUS }]);
+        history.logins.rights.applied.insert(1, vec![Applied { at: heal_time(), changes: 1, rules: Rules::GENEROUS }]);
 
-        for (from, is_admitted, violations) in [(HEAL + GRACE, true, 0), (HEAL, true, 4), (HEAL + GRACE, false, 8)] {
+        for (from, is_admitted, violations) in
+            [(heal_time() + GRACE, true, 0), (heal_time(), true, 4), (heal_time() + GRACE, false, 8)]
+        {
             let decision = |act| Decision { act, node: 1, from, until: from, is_admitted };
             history.logins.rights.decisions = Act::ALL.map(decision).to_vec();
             assert_eq!(check(&history).len(), violations, "from {from:?}");

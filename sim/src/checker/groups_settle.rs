@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::groups::Assignment;
-use crate::plan::{GROUPS, Group, HEAL, JOBS, Members, WORKLOAD_END};
+use crate::plan::{GROUPS, Group, JOBS, Members, heal_time, workload_end};
 
 /// How long a group may take to come to rest.
 const REST: Duration = Duration::from_secs(10);
@@ -30,10 +30,10 @@ fn unsettled(history: &History, group: Group) -> Vec<String> {
         Members::Dynamic | Members::Static => unshared(history, group.name, settled),
     };
     let group = group.name;
-    if settled.is_none_or(|at| at > WORKLOAD_END + CATCH_UP) {
+    if settled.is_none_or(|at| at > workload_end() + CATCH_UP) {
         violations.push(format!(
             "group {group} had not committed everything by {:?}, but {settled:?}",
-            WORKLOAD_END + CATCH_UP
+            workload_end() + CATCH_UP
         ));
     }
     violations
@@ -45,7 +45,7 @@ fn unheld(history: &History, group: &'static str, settled: Option<Duration>) -> 
     let holds = || history.groups.holds.iter().filter(|hold| hold.cursor.0 == group && hold.from <= end);
     let mut violations = Vec::new();
     let formed = holds().map(|hold| hold.from).max().unwrap_or_default();
-    if formed > HEAL + REST {
+    if formed > heal_time() + REST {
         violations.push(format!("group {group} was still rebalancing at {formed:?}"));
     }
     let last = settled.or_else(|| holds().map(|hold| hold.until).max()).unwrap_or_default();
@@ -69,7 +69,7 @@ fn unshared(history: &History, group: &'static str, settled: Option<Duration>) -
     };
     let of_last = || shares.iter().filter(|share| share.who.generation == last);
     let formed = of_last().map(|share| share.at).min().unwrap_or_default();
-    if formed > HEAL + REST {
+    if formed > heal_time() + REST {
         violations.push(format!("group {group} was still rebalancing at {formed:?}, generation {last}"));
     }
     let owned: BTreeSet<i32> = of_last().flat_map(|share| share.partitions.iter().copied()).collect();
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn a_group_that_does_not_settle_is_seen() {
         let all: Vec<i32> = (0..JOBS.partitions).collect();
-        assert_eq!(violations(HEAL, &all, Some(WORKLOAD_END)), 0);
-        assert_eq!(violations(HEAL + 2 * REST, &all, None), 2, "never settled, and late");
-        assert_eq!(violations(HEAL, &all[1..], Some(WORKLOAD_END)), 1);
-        assert_eq!(violations(HEAL, &all, Some(WORKLOAD_END + 2 * CATCH_UP)), 1);
+        assert_eq!(violations(heal_time(), &all, Some(workload_end())), 0);
+        assert_eq!(violations(heal_time() + 2 * REST, &all, None), 2, "never settled, and late");
+        assert_eq!(violations(heal_time(), &all[1..], Some(workload_end())), 1);
+        assert_eq!(violations(heal_time(), &all, Some(workload_end() + 2 * CATCH_UP)), 1);
         let mut history = History::default();
         assert!(check(&history).is_empty(), "there were none");
         history.groups.is_enabled = true;

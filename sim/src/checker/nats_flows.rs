@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, Nats, STREAMS};
-use crate::plan::{GRACE, HEAL};
+use crate::plan::{GRACE, heal_time};
 
 pub fn check(history: &History) -> Vec<String> {
     let nats = &history.nats;
@@ -18,12 +18,12 @@ pub fn check(history: &History) -> Vec<String> {
     }
 
     let mut violations = if history.queues.troubles.has_undecided_clocks() { Vec::new() } else { unfinished(nats) };
-    if !nats.swaps.iter().any(|swap| swap.confirmed >= Some(HEAL + GRACE)) {
+    if !nats.swaps.iter().any(|swap| swap.confirmed >= Some(heal_time() + GRACE)) {
         violations.push("no compare-and-set wins".to_owned());
     }
     let has_crossed = |arrival: &Arrival| {
         let notice = &nats.notices[arrival.number];
-        notice.sent >= HEAL + GRACE && notice.node != arrival.node
+        notice.sent >= heal_time() + GRACE && notice.node != arrival.node
     };
     if !nats.arrivals.iter().any(has_crossed) {
         violations.push("no core message reaches another node".to_owned());
@@ -59,13 +59,13 @@ mod tests {
 
         history.nats.log(CHORES).acknowledgements.pop();
         history.nats.remaining.insert(CHORES, vec![1]);
-        history.nats.swaps[0].confirmed = Some(HEAL);
+        history.nats.swaps[0].confirmed = Some(heal_time());
         history.nats.arrivals[0].node = 1;
         assert_eq!(check(&history).len(), 4);
 
-        history.queues.troubles.note(HEAL, &Fault::ClockJump { node: 3, by_ms: -3_600_000 });
+        history.queues.troubles.note(heal_time(), &Fault::ClockJump { node: 3, by_ms: -3_600_000 });
         assert_eq!(check(&history).len(), 4, "two nodes outvote the third");
-        history.queues.troubles.note(HEAL, &Fault::Truncate { node: 1 });
+        history.queues.troubles.note(heal_time(), &Fault::Truncate { node: 1 });
         assert_eq!(check(&history).len(), 2, "only the messages may wait for a clock");
 
         history.nats.remaining.clear();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::operation::{Action, Kind, Operation};
-use crate::plan::{GRACE, HEAL};
+use crate::plan::{GRACE, heal_time};
 
 /// A client gives up after three seconds; connecting and waiting for its turn come on top.
 const PATIENCE: Duration = Duration::from_millis(3_500);
@@ -28,7 +28,7 @@ pub fn check(history: &History) -> Vec<String> {
         };
         let begun = Duration::from_nanos(invoked.time);
         let took = Duration::from_nanos(operation.time - invoked.time);
-        let healed = begun >= HEAL + GRACE;
+        let healed = begun >= heal_time() + GRACE;
         // An idempotent send is retried until it succeeds, as long as the faults last.
         let patience = if healed { SOON } else { PATIENCE };
         let retried = !healed && operation.kind == Kind::Ok && matches!(operation.action, Action::Send { .. });
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn an_operation_that_hangs_or_fails_in_a_healthy_cluster_is_seen() {
-        let (sick, healed) = (Duration::from_secs(9), HEAL + GRACE);
+        let (sick, healed) = (Duration::from_secs(9), heal_time() + GRACE);
         let (short, long) = (Duration::from_millis(900), Duration::from_millis(2_000));
         assert_eq!(violations(sick, Some((long, Kind::Info))), 0);
         assert_eq!(violations(sick, Some((2 * long, Kind::Info))), 1);

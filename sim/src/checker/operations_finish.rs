@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use model::controller::{Image, Operation, OperationState};
 
-use crate::plan::HEAL;
+use crate::plan::heal_time;
 
 /// When operations must have ended; until then operators leave things as they are.
-pub const OVER: Duration = HEAL.saturating_add(Duration::from_secs(8));
+pub fn operations_deadline() -> Duration {
+    heal_time() + Duration::from_secs(8)
+}
 
 /// Events of operations, for the counts of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +63,7 @@ impl OperationsFinish {
         for operation in image.operations.values() {
             self.follow(operation, term.unwrap_or(0), &mut news, &mut violations);
             let seen = self.seen.get_mut(&operation.id).filter(|seen| !seen.is_late && !seen.state.is_end());
-            if let Some(seen) = seen.filter(|_| at >= OVER) {
+            if let Some(seen) = seen.filter(|_| at >= operations_deadline()) {
                 seen.is_late = true;
                 violations.push(format!("at {at:?} it has not ended: {operation:?}"));
             }
@@ -129,10 +131,10 @@ mod tests {
     fn an_operation_that_does_not_end_is_seen_once() {
         let mut checker = OperationsFinish::default();
         for state in [OperationState::Running, OperationState::Paused] {
-            assert_eq!(look(&mut checker, HEAL, 7, state).0, 0);
+            assert_eq!(look(&mut checker, heal_time(), 7, state).0, 0);
         }
-        assert_eq!(look(&mut checker, OVER, 7, OperationState::Running).0, 1);
-        assert_eq!(look(&mut checker, OVER, 7, OperationState::Running).0, 0);
+        assert_eq!(look(&mut checker, operations_deadline(), 7, OperationState::Running).0, 1);
+        assert_eq!(look(&mut checker, operations_deadline(), 7, OperationState::Running).0, 0);
     }
 
     #[test]
@@ -142,8 +144,12 @@ mod tests {
         assert_eq!(first, (0, vec![News::Begun]));
         let then = look(&mut checker, Duration::from_secs(2), 7, OperationState::Finished);
         assert_eq!(then, (0, vec![News::Finished, News::FinishedByAnother]));
-        assert_eq!(look(&mut checker, OVER, 7, OperationState::Finished), (0, vec![]));
-        assert_eq!(look(&mut checker, OVER, 7, OperationState::Cancelled).0, 1, "after its end");
-        assert_eq!(look(&mut checker, OVER, 8, OperationState::Cancelled).0, 1, "a number given twice");
+        assert_eq!(look(&mut checker, operations_deadline(), 7, OperationState::Finished), (0, vec![]));
+        assert_eq!(look(&mut checker, operations_deadline(), 7, OperationState::Cancelled).0, 1, "after its end");
+        assert_eq!(
+            look(&mut checker, operations_deadline(), 8, OperationState::Cancelled).0,
+            1,
+            "a number given twice"
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::history::History;
 use crate::history::queues::{Queues, Verdict};
-use crate::plan::{GRACE, HEAL, WORKLOAD_END};
+use crate::plan::{GRACE, heal_time, workload_end};
 
 /// How long after the last publish the queues must be empty.
 const DRAIN: Duration = Duration::from_secs(6);
@@ -26,8 +26,8 @@ pub fn check(history: &History) -> Vec<String> {
     };
 
     let is_excused = queues.open().next().is_some() && queues.open().all(waits_for_clock);
-    if queues.drained.is_none_or(|at| at > WORKLOAD_END + DRAIN) && !is_excused {
-        violations.push(format!("the queues were not empty by {:?}, but {:?}", WORKLOAD_END + DRAIN, queues.drained));
+    if queues.drained.is_none_or(|at| at > workload_end() + DRAIN) && !is_excused {
+        violations.push(format!("the queues were not empty by {:?}, but {:?}", workload_end() + DRAIN, queues.drained));
         violations.extend(queues.open().take(3).map(|number| match last(number) {
             Some(delivery) => format!("nobody is done with it: {}", queues.words(delivery)),
             None => format!("message {number} of {} was never delivered", queues.publications[number].queue),
@@ -39,7 +39,7 @@ pub fn check(history: &History) -> Vec<String> {
 fn unconfirmed(queues: &Queues) -> impl Iterator<Item = String> + '_ {
     let numbered = queues.publications.iter().enumerate();
     let waiting = numbered.filter(|(_, one)| one.ended.is_none()).map(|(number, one)| (number, one.sent));
-    let late = queues.unconfirmed.iter().copied().chain(waiting).filter(|(_, sent)| *sent >= HEAL + GRACE);
+    let late = queues.unconfirmed.iter().copied().chain(waiting).filter(|(_, sent)| *sent >= heal_time() + GRACE);
     let queue = |number: usize| queues.publications[number].queue;
     late.map(move |(number, sent)| {
         format!("message {number} of {}, sent at {sent:?}, was not confirmed", queue(number))
@@ -57,12 +57,12 @@ mod tests {
         let mut sample = QueueSample::default();
         sample.publish("strict", 1, Outcome::Confirmed);
         assert_eq!(check(&sample.history).len(), 2, "not empty, and why");
-        sample.history.queues.drained = Some(WORKLOAD_END);
+        sample.history.queues.drained = Some(workload_end());
         assert!(check(&sample.history).is_empty());
-        let late = (HEAL + GRACE).as_secs() + 1;
+        let late = (heal_time() + GRACE).as_secs() + 1;
         sample.publish("strict", late, Outcome::Unknown);
         assert_eq!(check(&sample.history).len(), 1);
-        sample.history.queues.drained = Some(WORKLOAD_END + 2 * DRAIN + at(0));
+        sample.history.queues.drained = Some(workload_end() + 2 * DRAIN + at(0));
         assert_eq!(check(&sample.history).len(), 3);
     }
 }

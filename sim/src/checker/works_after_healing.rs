@@ -10,7 +10,7 @@ use raft::Mark;
 
 use crate::history::operation::{Action, Kind};
 use crate::history::{History, Partition, partitions};
-use crate::plan::{GRACE, HEAL};
+use crate::plan::{GRACE, heal_time};
 
 /// The replicas of one group on the undamaged nodes.
 #[derive(Default)]
@@ -105,7 +105,7 @@ fn led(group: GroupId, replicas: &Replicas) -> Vec<String> {
 
 /// Every partition must acknowledge a batch whose send began at least [`GRACE`] after healing.
 pub fn fresh_writes(history: &History) -> Vec<String> {
-    let healed = u64::try_from((HEAL + GRACE).as_nanos()).unwrap_or(u64::MAX);
+    let healed = u64::try_from((heal_time() + GRACE).as_nanos()).unwrap_or(u64::MAX);
     let mut begun = BTreeMap::new();
     let mut fresh = BTreeSet::new();
     for operation in &history.operations {
@@ -119,7 +119,7 @@ pub fn fresh_writes(history: &History) -> Vec<String> {
         }
     }
     let stale = partitions().filter(|partition| !fresh.contains(partition));
-    stale.map(|partition| format!("{partition} took no batch that was begun after {:?}", HEAL + GRACE)).collect()
+    stale.map(|partition| format!("{partition} took no batch that was begun after {:?}", heal_time() + GRACE)).collect()
 }
 
 #[cfg(test)]
@@ -140,8 +140,8 @@ mod tests {
         let mut replicas = healthy();
         change(&mut replicas);
         let (groups, mut checker) = ([(GroupId(1), replicas)].into(), WorksAfterHealing::default());
-        let first = checker.look(HEAL + GRACE, &groups, false).len();
-        (first, checker.look(HEAL + GRACE + HANDED_OVER * 2, &groups, false).len())
+        let first = checker.look(heal_time() + GRACE, &groups, false).len();
+        (first, checker.look(heal_time() + GRACE + HANDED_OVER * 2, &groups, false).len())
     }
 
     fn of(replicas: &mut Replicas, node: u32) -> &mut (Mark, u64) {
@@ -154,9 +154,9 @@ mod tests {
         let all = partitions().count();
         assert_eq!(fresh_writes(&history).len(), all);
         for (process, partition) in (0..).zip(partitions()) {
-            let begun = if process == 0 { HEAL } else { HEAL + GRACE };
+            let begun = if process == 0 { heal_time() } else { heal_time() + GRACE };
             history.record(begun, process, Kind::Invoke, sending(partition, &[], None), None);
-            history.record(HEAL + 2 * GRACE, process, Kind::Ok, sending(partition, &[], Some(0)), None);
+            history.record(heal_time() + 2 * GRACE, process, Kind::Ok, sending(partition, &[], Some(0)), None);
         }
         assert_eq!(fresh_writes(&history).len(), 1);
     }
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_hand_over_is_no_loss_and_what_lasts_is_seen_at_any_time() {
-        let (well, at) = (BTreeMap::from([(GroupId(1), healthy())]), HEAL + GRACE);
+        let (well, at) = (BTreeMap::from([(GroupId(1), healthy())]), heal_time() + GRACE);
         let mut on_its_way = healthy();
         of(&mut on_its_way, 1).0.leader = None;
         let on_its_way = BTreeMap::from([(GroupId(1), on_its_way)]);

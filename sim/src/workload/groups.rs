@@ -17,7 +17,7 @@ use wire::kafka::messages::FindCoordinatorRequest;
 
 use super::client::Client;
 use super::{PAUSE, SharedHistory, admin, now};
-use crate::plan::{GROUPS, HEAL, JOBS, WORKLOAD_END};
+use crate::plan::{GROUPS, JOBS, workload_end};
 use coordinator::FIND_VERSION;
 
 /// Coordinator shards of the cluster.
@@ -28,8 +28,6 @@ const SESSION: Duration = Duration::from_millis(1_500);
 const REBALANCE: Duration = Duration::from_millis(1_500);
 /// How long a new group waits for more members.
 const GATHER_MS: u32 = 200;
-/// From this time on, members behave well.
-const CALM: Duration = HEAL;
 /// A group that is not done by then never will be.
 const GIVE_UP: Duration = Duration::from_secs(48);
 /// The most members of a group at a time. Members in the last slot are often short-lived.
@@ -60,14 +58,14 @@ pub async fn prepare(nodes: u32) {
 pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
     history.borrow_mut().groups.is_enabled = true;
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
-    tasks.spawn_local(jobs::produce(nodes, history.clone(), fresh(), WORKLOAD_END));
+    tasks.spawn_local(jobs::produce(nodes, history.clone(), fresh(), workload_end()));
     for group in GROUPS {
         for number in 0..SLOTS {
             tasks.spawn_local(slot::run(group, number, nodes, history.clone(), fresh()));
         }
     }
     for node in 1..=nodes {
-        tasks.spawn_local(coordinator::watch(node, nodes, history.clone(), fresh(), WORKLOAD_END));
+        tasks.spawn_local(coordinator::watch(node, nodes, history.clone(), fresh(), workload_end()));
     }
 }
 

@@ -21,7 +21,7 @@ use super::{PAUSE, SharedHistory, admin, now};
 use crate::clock::EPOCH_MS;
 use crate::history::library::Call;
 use crate::history::streams::{Acknowledgement, Delivery, KEYED};
-use crate::plan::{AMQP_PORT, HEAL, NODES, Password, host};
+use crate::plan::{AMQP_PORT, NODES, Password, heal_time, host};
 
 const PLAIN: &str = "tasks";
 const ORDERED: &str = "accounts";
@@ -108,11 +108,11 @@ impl Program {
 
     /// Publishes until healing. Returns the queue's name if it could be declared.
     async fn publish(mut self) -> Option<&'static str> {
-        let queue = self.declare(HEAL).await?;
+        let queue = self.declare(heal_time()).await?;
         // The whole log is read in the end, so it must not give way on a full disk.
         admin::configure_topic(NODES, self.name, &[("retention.ms", "-1".to_owned())]).await;
 
-        while now() < HEAL {
+        while now() < heal_time() {
             let key = if self.name == ORDERED { self.rng.random_range(0..KEYS) } else { KEYS };
             let number = self.history.borrow_mut().queues.library.log.send(key, now());
             let job = Message::from(format!("{number}:")).with_id(number.to_string()).with_key(key.to_string());
@@ -160,7 +160,7 @@ impl Program {
         let is_dead = ![PLAIN, ORDERED].contains(&self.name);
 
         let time = if rng.random_bool(0.15) { SLOW } else { Duration::from_millis(rng.random_range(10..200)) };
-        let is_cancelled = timeout(time.min(HEAL.saturating_sub(now())), reply.cancellation()).await.is_ok();
+        let is_cancelled = timeout(time.min(heal_time().saturating_sub(now())), reply.cancellation()).await.is_ok();
         let mut history = self.history.borrow_mut();
         if let Some(place) = place {
             history.queues.library.calls[place].until = Some(now());
@@ -170,8 +170,8 @@ impl Program {
         }
 
         let outcome: Outcome = match rng.random_range(0..20) {
-            0 if !is_dead && now() < HEAL => Err(Reject::new("the job is hopeless").into()),
-            1..5 if !is_dead && now() < HEAL => Err("the job has failed".into()),
+            0 if !is_dead && now() < heal_time() => Err(Reject::new("the job is hopeless").into()),
+            1..5 if !is_dead && now() < heal_time() => Err("the job has failed".into()),
             _ => Ok(()),
         };
         if outcome.is_ok() && history.queues.library.handled.insert(number) && is_dead {

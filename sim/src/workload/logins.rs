@@ -19,7 +19,7 @@ use turmoil::net::TcpStream;
 use super::{PAUSE, SharedHistory, client, now, queues};
 use crate::history::logins::{Attempt, Credential, Outcome};
 use crate::kernel;
-use crate::plan::{AMQP_PORT, KAFKA_PORT, MACHINES, NEW_SECRET, OLD_SECRET, PEER_PORT, Password, WORKLOAD_END, host};
+use crate::plan::{AMQP_PORT, KAFKA_PORT, MACHINES, NEW_SECRET, OLD_SECRET, PEER_PORT, Password, host, workload_end};
 
 /// Between two attempts of one caller: shorter than a node takes to start.
 const PAUSE_MS: std::ops::Range<u64> = 20..120;
@@ -55,7 +55,7 @@ pub fn spawn(history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()
 
 impl Caller {
     async fn run(self, node: u32, history: SharedHistory, mut rng: SmallRng) {
-        while now() < WORKLOAD_END {
+        while now() < workload_end() {
             let credential = self.credential(&history, &mut rng);
             let from = now();
             let outcome = match timeout(DEADLINE, Box::pin(self.call(node, credential, &mut rng))).await {

@@ -18,15 +18,19 @@ use tokio::time::timeout;
 use super::{SharedHistory, admin, now};
 use crate::checker::nats_flows;
 use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, STREAMS};
-use crate::plan::{GRACE, HEAL, NODES};
+use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
 
-/// When the publishers end, and when the clients stop waiting for the workers to finish.
-const UNTIL: Duration = HEAL.saturating_add(GRACE);
+/// When the clients stop waiting for the workers to finish.
 const GIVE_UP: Duration = Duration::from_secs(46);
 const ACK_WAIT: Duration = Duration::from_millis(1_500);
 /// Longer than any jump of a clock, so that nothing excuses a duplicate.
 const DUPLICATE_WINDOW: Duration = Duration::from_hours(30 * 24);
+
+/// When the writers end.
+fn writing_end() -> Duration {
+    heal_time() + GRACE
+}
 
 pub async fn run(seed: u64, history: SharedHistory) {
     history.borrow_mut().nats.is_played = true;
@@ -71,7 +75,7 @@ async fn prepare(mut client: Client, revisions_kept: u32) -> bool {
 
     for (request, body) in requests {
         while let Err(error) = client.call(&format!("$JS.API.{request}"), "", &body.to_string()).await {
-            if now() >= UNTIL && error.contains("finalize") {
+            if now() >= writing_end() && error.contains("finalize") {
                 return false;
             }
             client.pause(100..300).await;

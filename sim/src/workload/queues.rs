@@ -18,7 +18,7 @@ use wire::amqp::{Table, TableBuilder, Value};
 
 use super::{SharedHistory, admin, now};
 use crate::history::queues::Kind;
-use crate::plan::{DEAD_LETTERS, HEAL, WORKLOAD_END};
+use crate::plan::{DEAD_LETTERS, workload_end};
 use client::{Connection, short};
 
 /// An exchange whose only binding leads to [`INNER_EXCHANGE`], with the key [`INNER_KEY`].
@@ -26,8 +26,6 @@ const OUTER_EXCHANGE: &str = "entrance";
 const INNER_KEY: &str = "inward";
 /// An exchange to which each queue is bound by its name.
 const INNER_EXCHANGE: &str = "indoors";
-/// From this time on, consumers only acknowledge.
-const CALM: Duration = HEAL;
 /// The time at which clients stop waiting for the queues to drain.
 const GIVE_UP: Duration = Duration::from_secs(46);
 /// Publishers, each to all queues.
@@ -148,7 +146,7 @@ pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
     let mut fresh = || SmallRng::seed_from_u64(rng.random());
     let kinds = history.borrow().queues.kinds.clone();
     for number in 0..PUBLISHERS {
-        tasks.spawn_local(publish::Publisher::new(number, nodes, &kinds, history.clone(), fresh()).run(WORKLOAD_END));
+        tasks.spawn_local(publish::Publisher::new(number, nodes, &kinds, history.clone(), fresh()).run(workload_end()));
     }
     for kind in kinds {
         for _ in 0..kind.consumers {
@@ -162,7 +160,7 @@ pub fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
 async fn drain(nodes: u32, history: SharedHistory, mut rng: SmallRng) {
     let is_over = || {
         let queues = &history.borrow().queues;
-        now() >= WORKLOAD_END && queues.publishers == 0 && queues.open().next().is_none()
+        now() >= workload_end() && queues.publishers == 0 && queues.open().next().is_none()
     };
     while now() < GIVE_UP {
         publish::pause().await;

@@ -18,7 +18,7 @@ use super::{PAUSE, SharedHistory, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::operation::Action;
 use crate::history::{Partition, Place, Serial, partitions};
-use crate::plan::{GRACE, HEAL, LEDGER};
+use crate::plan::{GRACE, LEDGER, heal_time};
 
 pub mod follow;
 
@@ -289,7 +289,7 @@ pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
             if reader.read(partition).await.is_err() || reader.ask_end(partition).await.is_err() {
                 reader.failed();
             }
-            let news = now() >= HEAL + GRACE && partition.topic == LEDGER;
+            let news = now() >= heal_time() + GRACE && partition.topic == LEDGER;
             if news && reader.wait_for_news(partition).await.is_err() {
                 reader.failed();
             }

@@ -21,14 +21,13 @@ use super::{SharedHistory, admin, now, probes};
 use crate::checker::streams_drain;
 use crate::history::streams::{KEYED, LIMITED};
 use crate::operator::RoomCalls;
-use crate::plan::NODES;
+use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
 
 const STREAM: &str = "events";
 const DEAD_LETTERS: &str = "rejects";
 const KEYS: u32 = 6;
-/// When the writers end, and when the clients stop waiting for the groups to finish.
-const UNTIL: Duration = Duration::from_secs(31);
+/// When the clients stop waiting for the groups to finish.
 const GIVE_UP: Duration = Duration::from_secs(46);
 /// Each limit is twice as much as these entries need, since a duplicate takes bytes too.
 const SPARED: usize = 12;
@@ -45,6 +44,11 @@ enum Limit {
     Length,
     /// `retention.bytes` of the stream's topic.
     Bytes,
+}
+
+/// When the writers end.
+fn writing_end() -> Duration {
+    heal_time() + GRACE
 }
 
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
@@ -90,7 +94,7 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
         while let Err(error) = client.call(&create).await
             && !error.starts_with("BUSYGROUP")
         {
-            if now() >= UNTIL && error.contains("finalize") {
+            if now() >= writing_end() && error.contains("finalize") {
                 return false;
             }
             client.pause(100..300).await;

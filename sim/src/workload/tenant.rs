@@ -21,7 +21,7 @@ use super::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use super::{PAUSE, SharedHistory, now};
 use crate::history::Partition;
 use crate::history::rights::{Act, Decision};
-use crate::plan::{GUARDED, MACHINES, NODES, Password, WORKLOAD_END};
+use crate::plan::{GUARDED, MACHINES, NODES, Password, workload_end};
 
 /// Between two requests of one client.
 const PAUSE_MS: std::ops::Range<u64> = 100..400;
@@ -74,7 +74,7 @@ impl Tenant {
     async fn next_turn(&mut self) -> bool {
         sleep(Duration::from_millis(self.rng.random_range(PAUSE_MS))).await;
         self.asked = now();
-        self.asked < WORKLOAD_END
+        self.asked < workload_end()
     }
 
     fn note(&self, from: Duration, is_admitted: bool) {
@@ -129,7 +129,7 @@ impl Tenant {
         connection.ask(basic::Consume { queue: short(GUARDED), no_ack: true, ..Default::default() }).await?;
         self.note(self.asked, true);
 
-        while now() < WORKLOAD_END {
+        while now() < workload_end() {
             connection.beat().await?;
             if let Some(Event::Message(message)) = connection.event(BEAT).await? {
                 let sent = Duration::from_millis(str::from_utf8(&message.body)?.parse()?);

@@ -7,8 +7,8 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use super::classic::{Crashed, Member};
-use super::{CALM, GIVE_UP, SESSION, modern};
-use crate::plan::{Group, JOBS, Members};
+use super::{GIVE_UP, SESSION, modern};
+use crate::plan::{Group, JOBS, Members, heal_time};
 use crate::workload::{PAUSE, SharedHistory, now};
 
 /// The pause between two steps of a member, in units of [`PAUSE`].
@@ -76,9 +76,9 @@ struct Slot {
 pub async fn run(group: Group, number: u32, nodes: u32, history: SharedHistory, rng: SmallRng) {
     let mut slot = Slot { group, number, nodes, history, rng, lives: 0 };
     let mut member = slot.fresh();
-    while now() < CALM {
+    while now() < heal_time() {
         let (until, end) = (now() + slot.length(), slot.end());
-        slot.live(&mut member, until.min(CALM)).await;
+        slot.live(&mut member, until.min(heal_time())).await;
         member = slot.finish(member, end).await;
         tokio::time::sleep(Duration::from_millis(slot.rng.random_range(10..400))).await;
     }
@@ -120,7 +120,7 @@ impl Slot {
 
     /// Runs a member until `until`. If it crashes earlier, replaces it and returns.
     async fn live(&mut self, member: &mut Life, until: Duration) {
-        let crashes = self.rng.random_range(0..CRASHES_EVERY) == 0 && now() < CALM;
+        let crashes = self.rng.random_range(0..CRASHES_EVERY) == 0 && now() < heal_time();
         while now() < until {
             let commits = self.rng.random_range(0..COMMITS_EVERY) == 0;
             if let Err(Crashed) = member.live(crashes, commits).await {

@@ -7,7 +7,7 @@ use rand::Rng;
 
 use super::client::{Client, Message, publication};
 use crate::history::nats::{Arrival, Notice};
-use crate::plan::HEAL;
+use crate::plan::heal_time;
 use crate::workload::now;
 
 const SUBJECT: &str = "notices";
@@ -37,7 +37,7 @@ async fn publish(mut client: Client, subscribed_at: &Cell<u32>) {
 async fn subscribe(mut client: Client, subscribed_at: &Cell<u32>) {
     let history = client.history.clone();
     loop {
-        if now() < HEAL && client.rng.random_bool(0.02) {
+        if now() < heal_time() && client.rng.random_bool(0.02) {
             client.vanish();
         }
         subscribed_at.set(client.node);

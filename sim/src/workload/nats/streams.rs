@@ -7,11 +7,11 @@ use std::time::Duration;
 use rand::Rng;
 use serde_json::json;
 
-use super::UNTIL;
 use super::client::{Client, Message, publication};
+use super::writing_end;
 use crate::history::nats::Consumer;
 use crate::history::streams::{Acknowledgement, Delivery};
-use crate::plan::HEAL;
+use crate::plan::heal_time;
 use crate::workload::now;
 
 const PADDING_BYTES: usize = 300;
@@ -27,7 +27,7 @@ pub async fn publish(mut client: Client, stream: &'static str) {
         while send(&mut client, stream, &subject, number).await.is_none() || client.rng.random_bool(0.15) {
             client.pause(0..300).await;
         }
-        if now() >= UNTIL {
+        if now() >= writing_end() {
             return;
         }
     }
@@ -47,7 +47,7 @@ async fn send(client: &mut Client, stream: &'static str, subject: &str, number: 
 pub async fn work(mut client: Client, consumer: Consumer) {
     loop {
         if let Ok(messages) = pull(&mut client, consumer).await {
-            if now() < HEAL && client.rng.random_bool(0.04) {
+            if now() < heal_time() && client.rng.random_bool(0.04) {
                 client.vanish();
             } else {
                 settle(&mut client, consumer, &messages).await;
@@ -88,7 +88,7 @@ async fn settle(client: &mut Client, Consumer { stream, name, .. }: Consumer, me
     let mut verdicts = Vec::new();
     let mut places = Vec::new();
     for message in messages {
-        let is_refused = now() < HEAL && client.rng.random_bool(0.15);
+        let is_refused = now() < heal_time() && client.rng.random_bool(0.15);
         verdicts.push((message.reply.as_str(), if is_refused { "-NAK" } else { "+ACK" }));
 
         let mut history = history.borrow_mut();

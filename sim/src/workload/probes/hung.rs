@@ -8,7 +8,7 @@ use wire::amqp::method::basic;
 
 use super::{Probe, confirming, consume, delivery, publish};
 use crate::history::probes::Hang;
-use crate::plan::WORKLOAD_END;
+use crate::plan::workload_end;
 use crate::workload::{PAUSE, now};
 
 const QUEUE: &str = "watched";
@@ -17,7 +17,7 @@ const HANG_MS: std::ops::Range<u64> = 1_000..3_000;
 
 pub(super) async fn run(mut probe: Probe) {
     probe.declare(QUEUE, &[("x-consumer-timeout", Value::I32(TIMEOUT_MS))]).await;
-    while now() < WORKLOAD_END {
+    while now() < workload_end() {
         let _any_failure = work(&mut probe).await;
         tokio::time::sleep(PAUSE).await;
     }
@@ -29,7 +29,7 @@ async fn work(probe: &mut Probe) -> anyhow::Result<()> {
     publish(&mut connection, QUEUE, b"job").await?;
     consume(&mut connection, QUEUE, 1).await?;
 
-    while let Some(message) = delivery(&mut connection, WORKLOAD_END).await? {
+    while let Some(message) = delivery(&mut connection, workload_end()).await? {
         let from = now();
         let until = from + Duration::from_millis(probe.rng.random_range(HANG_MS));
         let fed = delivery(&mut connection, until).await?.map(|_| now());

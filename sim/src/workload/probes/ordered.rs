@@ -14,7 +14,7 @@ use wire::amqp::{Properties, TableBuilder, Value};
 
 use super::{Probe, confirming, consume, delivery, publish_with};
 use crate::history::streams::{Acknowledgement, Delivery, KEYED};
-use crate::plan::{HEAL, NODES};
+use crate::plan::{NODES, heal_time};
 use crate::workload::{PAUSE, SharedHistory, now};
 
 const QUEUE: &str = "ordered";
@@ -39,7 +39,7 @@ async fn live(probe: &mut Probe) -> anyhow::Result<()> {
     let mut connection = confirming(probe.node()).await?;
     // A confirm proves that the gateway follows a leader which knows all that was committed before the publish.
     let mut asked = Duration::ZERO;
-    for _ in (0..MESSAGES).take_while(|_| now() < HEAL) {
+    for _ in (0..MESSAGES).take_while(|_| now() < heal_time()) {
         asked = now();
         let key = probe.rng.random_range(0..KEYS);
         let number = probe.history.borrow_mut().streams.queue.send(key, asked);
@@ -55,7 +55,7 @@ async fn live(probe: &mut Probe) -> anyhow::Result<()> {
         let number = std::str::from_utf8(&message.body)?.parse().context("a body is a number")?;
         let got = Delivery { group: KEYED, consumer: String::new(), number, id: Id::ZERO, asked, at: now() };
         probe.history.borrow_mut().streams.queue.deliveries.push(got);
-        if now() < HEAL {
+        if now() < heal_time() {
             sleep(Duration::from_millis(probe.rng.random_range(50..300))).await;
         }
 

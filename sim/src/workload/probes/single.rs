@@ -9,7 +9,7 @@ use wire::amqp::method::basic;
 
 use super::{Probe, confirming, consume, delivery};
 use crate::history::probes::{Attempt, Waiter};
-use crate::plan::WORKLOAD_END;
+use crate::plan::workload_end;
 use crate::workload::queues::client::{BEAT, Connection};
 use crate::workload::{PAUSE, now};
 
@@ -22,7 +22,7 @@ pub(super) async fn prepare(mut probe: Probe) {
 
 pub(super) async fn publish(probe: Probe, node: u32) {
     let mut connection = None;
-    while now() < WORKLOAD_END {
+    while now() < workload_end() {
         let from = now();
         let attempt = async {
             let mut open = match connection.take() {
@@ -41,7 +41,7 @@ pub(super) async fn publish(probe: Probe, node: u32) {
 }
 
 pub(super) async fn wait(mut probe: Probe, node: u32) {
-    while now() < WORKLOAD_END {
+    while now() < workload_end() {
         let _any_failure = live(&mut probe, node).await;
         tokio::time::sleep(PAUSE).await;
     }
@@ -56,7 +56,7 @@ async fn live(probe: &mut Probe, node: u32) -> anyhow::Result<()> {
     let waiter = Waiter { node, asked, admitted: now(), heard: now(), deliveries: Vec::new() };
     probe.history.borrow_mut().queues.probes.waiters.push(waiter);
 
-    let until = WORKLOAD_END.min(now() + Duration::from_millis(probe.rng.random_range(LIFE_MS)));
+    let until = workload_end().min(now() + Duration::from_millis(probe.rng.random_range(LIFE_MS)));
     while now() < until {
         if let Some(message) = delivery(&mut connection, now() + BEAT).await? {
             probe.history.borrow_mut().queues.probes.waiters[number].deliveries.push(now());

@@ -7,7 +7,7 @@ use wire::amqp::Properties;
 use wire::amqp::method::{Method, basic, channel};
 
 use super::{Probe, consume, count, delivery};
-use crate::plan::WORKLOAD_END;
+use crate::plan::workload_end;
 use crate::workload::queues::client::Connection;
 use crate::workload::{PAUSE, now};
 
@@ -20,7 +20,7 @@ const READING: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(mut probe: Probe) {
     probe.declare(QUEUE, &[]).await;
-    for first in (0..).step_by(BURST).take_while(|_| now() < WORKLOAD_END) {
+    for first in (0..).step_by(BURST).take_while(|_| now() < workload_end()) {
         let numbers = first..first + BURST;
         let from = now();
         if publish(probe.node(), numbers.clone()).await.is_ok() {
@@ -46,7 +46,7 @@ async fn publish(node: u32, numbers: Range<usize>) -> anyhow::Result<()> {
     }
 
     connection.tell(channel::Close::default()).await?;
-    let answer = connection.answered_by(WORKLOAD_END).await?;
+    let answer = connection.answered_by(workload_end()).await?;
     anyhow::ensure!(answer == Method::from(channel::CloseOk {}), "{answer:?}");
     Ok(())
 }

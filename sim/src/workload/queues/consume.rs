@@ -9,8 +9,9 @@ use wire::amqp::Value;
 use wire::amqp::method::basic;
 
 use super::client::{BEAT, Connection, Event, Message, short};
-use super::{CALM, publish};
+use super::publish;
 use crate::history::queues::{Consumer, Delivery, Kind, Verdict};
+use crate::plan::heal_time;
 use crate::workload::{SharedHistory, now};
 
 const PREFETCH: std::ops::RangeInclusive<u16> = 1..=8;
@@ -57,7 +58,7 @@ pub async fn run(kind: Kind, nodes: u32, history: SharedHistory, mut rng: SmallR
         {
             history.borrow_mut().count("consumers lost their node");
         }
-        let absence = if now() < CALM { rng.random_range(ABSENCE_MS) } else { ABSENCE_MS.start };
+        let absence = if now() < heal_time() { rng.random_range(ABSENCE_MS) } else { ABSENCE_MS.start };
         tokio::time::sleep(Duration::from_millis(absence)).await;
     }
 }
@@ -78,7 +79,7 @@ impl<'a> Life<'a> {
     /// Consumes until the consumer's time ends or its connection fails.
     async fn live(&mut self) -> anyhow::Result<()> {
         let until = now() + Duration::from_millis(self.rng.random_range(LIFE_MS));
-        while now() < until || now() >= CALM {
+        while now() < until || now() >= heal_time() {
             if self.history.borrow().queues.is_over {
                 return Ok(());
             }
@@ -103,10 +104,10 @@ impl<'a> Life<'a> {
         if self.held.iter().any(|(_, place)| self.is_in_storm(*place)) {
             return self.settle().await;
         }
-        if now() < CALM && self.rng.random_bool(0.3) {
+        if now() < heal_time() && self.rng.random_bool(0.3) {
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(WORK_MS))).await;
         }
-        let settles = now() >= CALM || self.rng.random_bool(0.6);
+        let settles = now() >= heal_time() || self.rng.random_bool(0.6);
         if settles { self.settle().await } else { Ok(()) }
     }
 
@@ -163,11 +164,11 @@ impl<'a> Life<'a> {
     /// Whether the delivery at this index of the history is part of a requeue storm.
     fn is_in_storm(&self, place: usize) -> bool {
         let delivery = &self.history.borrow().queues.deliveries[place];
-        now() < CALM && delivery.number.is_multiple_of(STORM_EVERY) && delivery.failures < STORM_FAILURES
+        now() < heal_time() && delivery.number.is_multiple_of(STORM_EVERY) && delivery.failures < STORM_FAILURES
     }
 
     fn verdict(&mut self) -> Verdict {
-        let draw = if now() < CALM { self.rng.random_range(0..100) } else { 100 };
+        let draw = if now() < heal_time() { self.rng.random_range(0..100) } else { 100 };
         match draw {
             0..5 if self.kind.has_dead_letters => Verdict::Rejected,
             5..20 => Verdict::Failed,

@@ -11,7 +11,7 @@ use wire::kafka::messages::{FetchRequest, FetchResponse};
 
 use super::{FETCH_VERSION, Fetched, NEWS_LATE, NEWS_WAIT_MS, Reader, WAIT_MS};
 use crate::history::{Deleted, Partition, Place, partitions};
-use crate::plan::{GRACE, HEAL, TOPICS};
+use crate::plan::{GRACE, TOPICS, heal_time};
 use crate::workload::client::Leader;
 use crate::workload::{PAUSE, SharedHistory, now};
 
@@ -189,7 +189,7 @@ impl Follower {
         let Some((offset, _)) = records.first() else { return };
         let acknowledged = self.reader.history.borrow().times.get(&Place { partition, offset: *offset }).copied();
         let late = acknowledged.map_or(Duration::ZERO, |at| now().saturating_sub(at.max(begun)));
-        if late > NEWS_LATE && begun >= HEAL + GRACE {
+        if late > NEWS_LATE && begun >= heal_time() + GRACE {
             self.reader.violate(format!(
                 "L2 OperationsEnd: a session served {offset} of {partition:?} {late:?} after its acknowledgement"
             ));
@@ -199,7 +199,7 @@ impl Follower {
     /// Checks that a healed cluster starves no partition of a session.
     fn look_at_turns(&mut self, partition: Partition, starved: bool) {
         let answers = self.starved.entry(partition).or_default();
-        *answers = if starved && now() >= HEAL + GRACE { *answers + 1 } else { 0 };
+        *answers = if starved && now() >= heal_time() + GRACE { *answers + 1 } else { 0 };
         if *answers == TURNS {
             let from = self.from(partition);
             self.reader.violate(format!(
@@ -219,7 +219,7 @@ impl Follower {
 pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
     let mut follower = Follower::new(Reader::new(NUMBER, nodes, history), ANSWER_BYTES);
     while now() < until {
-        let wait_ms = if now() < HEAL + GRACE { WAIT_MS } else { NEWS_WAIT_MS };
+        let wait_ms = if now() < heal_time() + GRACE { WAIT_MS } else { NEWS_WAIT_MS };
         follower.round(wait_ms).await;
         tokio::time::sleep(PAUSE).await;
     }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::STREAM;
 use super::client::{self, Client};
 use crate::history::streams::{Acknowledgement, Delivery, LIMITED, Owned, READER};
-use crate::plan::HEAL;
+use crate::plan::heal_time;
 use crate::workload::now;
 
 const BLOCK_MS: u64 = 400;
@@ -32,7 +32,7 @@ pub async fn read(mut client: Client) {
 pub async fn consume(mut client: Client, group: &'static str) {
     loop {
         let _any_failure = round(&mut client, group).await;
-        if now() < HEAL {
+        if now() < heal_time() {
             client.pause(0..200).await;
         }
     }
@@ -41,7 +41,7 @@ pub async fn consume(mut client: Client, group: &'static str) {
 async fn round(client: &mut Client, group: &'static str) -> Result<(), String> {
     let name = client.name.clone();
     // After a clock's jump, an entry may seem to be delivered in the future.
-    let idle_ms = if now() < HEAL { 800 } else { 0 };
+    let idle_ms = if now() < heal_time() { 800 } else { 0 };
     let is_claim = client.rng.random_bool(0.2);
     let command = match is_claim {
         true => format!("XAUTOCLAIM {STREAM} {group} {name} {idle_ms} 0-0 COUNT 8"),
@@ -59,7 +59,7 @@ async fn round(client: &mut Client, group: &'static str) -> Result<(), String> {
         client.history.borrow_mut().streams.owned.extend(pending.texts().into_iter().filter_map(client::id).map(owned));
     }
 
-    if now() < HEAL {
+    if now() < heal_time() {
         if client.rng.random_bool(0.04) {
             client.vanish();
             return Ok(());

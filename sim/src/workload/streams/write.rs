@@ -5,7 +5,7 @@ use model::stream::Id;
 use rand::Rng;
 
 use super::client::{self, Client};
-use super::{KEYS, Limit, PADDING_BYTES, SPARED, STREAM, UNTIL};
+use super::{KEYS, Limit, PADDING_BYTES, SPARED, STREAM, writing_end};
 use crate::workload::now;
 
 /// Ends with a confirmed entry.
@@ -15,7 +15,7 @@ pub async fn run(mut client: Client, limit: Limit) {
         client.pause(200..500).await;
         let Some((id, number)) = add(&mut client, limit, last).await else { continue };
         last = id;
-        if now() >= UNTIL {
+        if now() >= writing_end() {
             return;
         }
 
