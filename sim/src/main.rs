@@ -54,7 +54,7 @@ enum Command {
     Run(sweep::Options),
     /// Makes the fault schedule of a failing seed as short as it can be.
     Shrink(shrink::Options),
-    /// Plants one bug after the other and counts the seeds until it is found. Needs the feature `planted`.
+    /// Runs the kept schedule of each planted bug, or searches for a new one. Needs the feature `planted`.
     Mutants(mutants::Options),
     /// Lists the scenarios of the nemesis with the cases of docs/simulation.md that they show.
     Scenarios,
@@ -77,7 +77,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Seed(options) => seed::run(&options),
         Command::Run(options) => many(async { Ok(sweep::run(options).await) }),
         Command::Shrink(options) => many(shrink::run(options)),
-        Command::Mutants(options) => many(async { Ok(mutants::run(options).await) }),
+        Command::Mutants(options) => many(mutants::run(options)),
         Command::Scenarios => {
             nemesis::every().for_each(|scenario| println!("{:<40} {:?}", scenario.name, scenario.cases));
             Ok(ExitCode::SUCCESS)

@@ -1,7 +1,9 @@
-//! Does the simulation find bugs? Plants each of `model::planted` in turn and runs seeds until a checker names a broken
-//! promise. A run that ends without a verdict (the simulation itself failed) finds nothing, nor does a seed that fails
-//! without the bug. Invariant: the table holds the lowest seed that finds the bug, however many processes ran at a
-//! time.
+//! Does the simulation find bugs? Runs the kept schedule of each bug in `model::planted`, with the bug and without it.
+//! Invariant: a bug counts as found only if a checker names a broken promise, and the same run is clean without it.
+
+mod kept;
+mod recipe;
+mod search;
 
 use std::process::ExitCode;
 
@@ -9,14 +11,30 @@ use futures::{StreamExt, stream};
 use model::planted::Bug;
 use tokio::time::Instant;
 
-use crate::trial::{Outcome, Trial, cores};
+use crate::trial::{Trial, cores};
+use kept::KeptRun;
+use search::Search;
+
+const SEEDS_MAX: u64 = 200;
 
 /// Which bugs, and how long to look for each.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Seeds to try for each bug, at most.
-    #[arg(long, default_value_t = 200)]
-    seeds_max: u64,
+    /// Searches for a schedule for each bug whose own is missing or has drifted, and writes it to sim/seeds/planted.
+    #[arg(long)]
+    find: bool,
+    /// Leaves out the bugs that have a schedule, as when a search goes on.
+    #[arg(long)]
+    missing: bool,
+    /// Seeds to try for each bug, at most; 200 by default. Implies `--find`.
+    #[arg(long)]
+    seeds_max: Option<u64>,
+    /// Runs to spend on shrinking each new schedule, at most.
+    #[arg(long, default_value_t = 3)]
+    shrinks_max: usize,
+    /// Turns to no further bug or seed after so many seconds.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Only these bugs.
     #[arg(long, value_parser = parse_bug)]
     only: Vec<Bug>,
@@ -47,57 +65,74 @@ pub fn plant(bug: Bug) {
     unreachable!("parse_bug lets no bug through, {} neither", bug.name());
 }
 
-/// The result of searching for one bug.
-#[derive(Default)]
-struct Hunt {
-    /// The lowest seed that found it, and the name of the promise that broke.
-    found: Option<(u64, String)>,
-    /// Runs without a verdict, or of a seed that fails without the bug, too.
-    void: u64,
+/// What a kept schedule shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replay {
+    Found,
+    Drifted,
+    /// The run fails without its bug. That may be a real one, so no search replaces the schedule.
+    Unclean,
 }
 
-/// Runs seeds with each bug, prints the table; fails unless every bug was found.
-pub async fn run(options: Options) -> ExitCode {
+/// Runs the kept schedules, and searches if asked to. Fails if a bug is left without a schedule that finds it.
+///
+/// # Errors
+/// This build can plant no bugs, or a file cannot be read or written.
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if !cfg!(feature = "planted") {
-        println!("this build can plant no bugs: build it with --features planted");
-        return ExitCode::FAILURE;
+        anyhow::bail!("this build can plant no bugs: build it with --features planted");
     }
-    let bugs = if options.only.is_empty() { Bug::ALL } else { &options.only };
+    let started = Instant::now();
+    let has_time = || options.seconds.is_none_or(|seconds| started.elapsed().as_secs() < seconds);
+    let jobs = options.jobs.max(1);
+
+    let mut runs = Vec::new();
+    let mut unfound = Vec::new();
+    for bug in Bug::ALL.iter().copied().filter(|bug| options.only.is_empty() || options.only.contains(bug)) {
+        match KeptRun::read(bug)? {
+            Some(_) if options.missing => {}
+            Some(kept) => runs.push(kept),
+            None => unfound.push(bug),
+        }
+    }
+    let total = runs.len() + unfound.len();
+
     println!("{:<24} {:>7}  {:<32} {:>7}", "bug", "seed", "found by", "seconds");
-    let mut found = 0;
-    for bug in bugs {
-        let started = Instant::now();
-        let hunt = hunt(*bug, options.seeds_max, options.jobs.max(1)).await;
-        let seconds = started.elapsed().as_secs_f64();
-        let (seed, promise) = hunt
-            .found
-            .as_ref()
-            .map_or(("-".to_owned(), "nobody"), |(seed, promise)| (seed.to_string(), promise.as_str()));
-        let void = if hunt.void == 0 { String::new() } else { format!("  {} void runs", hunt.void) };
-        println!("{:<24} {seed:>7}  {promise:<32} {seconds:>7.1}{void}", bug.name());
-        found += usize::from(hunt.found.is_some());
+    let replays = runs.iter().take_while(|_| has_time()).map(|kept| async move { (kept.bug, replay(kept).await) });
+    let replayed: Vec<(Bug, Replay)> = stream::iter(replays).buffer_unordered(jobs).collect().await;
+    let left = runs.len() - replayed.len();
+    let unclean = replayed.iter().filter(|(_, shown)| *shown == Replay::Unclean).count();
+    unfound.extend(replayed.iter().filter(|(_, shown)| *shown == Replay::Drifted).map(|(bug, _)| *bug));
+
+    if options.find || options.seeds_max.is_some() {
+        let search =
+            Search { seeds_max: options.seeds_max.unwrap_or(SEEDS_MAX), shrinks_max: options.shrinks_max, jobs };
+        unfound = search.run(unfound, has_time).await?;
     }
-    println!("{found} of {} found", bugs.len());
-    if found == bugs.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+
+    if !unfound.is_empty() {
+        println!("no schedule finds {unfound:?}: `make sim-mutants ARGS=--find` searches for new ones");
+    }
+    let failed = unfound.len() + unclean;
+    println!("{} of {total} found, {left} left out for lack of time", total - left - failed);
+    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Looks for `bug` in the order of the seeds.
-async fn hunt(bug: Bug, seeds_max: u64, jobs: usize) -> Hunt {
-    let plain = move |seed| if bug == Bug::ForkUnnoticed { Trial::of(seed).forked() } else { Trial::of(seed) };
-    let trial = |seed| async move { (seed, plain(seed).planted(Some(bug)).run().await) };
-    let mut ended = stream::iter((1..=seeds_max).map(trial)).buffered(jobs);
-    let mut hunt = Hunt::default();
-    while let Some((seed, outcome)) = ended.next().await {
-        let Outcome::Ended(report) = outcome else {
-            hunt.void += 1;
-            continue;
-        };
-        let Some(promise) = report.promise() else { continue };
-        if plain(seed).run().await.promise().is_none() {
-            hunt.found = Some((seed, promise.to_owned()));
-            break;
-        }
-        hunt.void += 1;
+/// Runs a kept schedule and prints its row.
+async fn replay(kept: &KeptRun) -> Replay {
+    let started = Instant::now();
+    let trial = Trial::of(kept.seed).fail_fast();
+    let finding = trial.clone().planted(Some(kept.bug)).run_with(&kept.schedule).await.into_finding();
+    let Some(report) = finding else {
+        kept.print_row("NOBODY", started);
+        return Replay::Drifted;
+    };
+
+    let clean = trial.run_with(&kept.schedule).await;
+    if let Some(promise) = clean.promise() {
+        kept.print_row(&format!("FAILS WITHOUT THE BUG: {promise}"), started);
+        return Replay::Unclean;
     }
-    hunt
+    kept.print_row(report.promise().unwrap_or_default(), started);
+    Replay::Found
 }

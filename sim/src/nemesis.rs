@@ -2,7 +2,8 @@
 //! then all are healed and the cluster must work again.
 //! Invariant (`law`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
 
-mod law;
+pub mod focus;
+pub mod law;
 mod operating;
 mod rekeying;
 mod scenarios;

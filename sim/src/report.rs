@@ -11,6 +11,11 @@ use crate::history::History;
 /// Violations of one run that are shown; the first ones tell the cause.
 const VIOLATIONS_SHOWN: usize = 20;
 
+/// The beginning of a violation that is a failure of a simulated client or kernel.
+pub const HOST_FAILED: &str = "a host failed";
+/// The end of a violation which says that the run never came to what it tests.
+pub const PROVES_NOTHING: &str = "the run proves nothing";
+
 /// The outcome of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {

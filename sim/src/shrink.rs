@@ -2,7 +2,7 @@
 //! drops halves, quarters and so on of the acts, then shortens the remaining ones.
 //! An act is dropped with its end, so every candidate heals its faults. Each trial runs in its own process.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use futures::future::join_all;
@@ -11,7 +11,7 @@ use crate::draw::DrawOptions;
 use crate::nemesis;
 use crate::plan::NODES;
 use crate::schedule::{Act, Schedule, Setup};
-use crate::trial::{Outcome, Trial, cores};
+use crate::trial::{Trial, cores};
 
 /// No act is shortened below this.
 const LENGTH_MS_MIN: u64 = 10;
@@ -58,7 +58,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     };
     let mut shrink =
         Shrink { seed, setup: schedule.setup, options, jobs: jobs.max(1), promise: String::new(), trials: 0 };
-    let Some(promise) = shrink.breaks(&schedule.acts, 0).await else {
+    let Some(promise) = shrink.breaks(&schedule.acts).await else {
         println!("seed {seed} breaks no promise: there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
     };
@@ -85,14 +85,9 @@ impl Shrink {
     }
 
     /// The promise that breaks with these acts.
-    async fn breaks(&self, acts: &[Act], slot: usize) -> Option<String> {
-        let path = trial_path(self.seed, slot);
-        if let Err(error) = self.schedule(acts).write(&path) {
-            panic!("a trial needs its schedule: {error:#}");
-        }
-        let trial = Trial { schedule: Some(path.clone()), options: self.options.clone(), ..Trial::of(self.seed) };
-        let outcome: Outcome = trial.run().await;
-        drop(std::fs::remove_file(&path));
+    async fn breaks(&self, acts: &[Act]) -> Option<String> {
+        let trial = Trial { options: self.options.clone(), ..Trial::of(self.seed) };
+        let outcome = trial.run_with(&self.schedule(acts)).await;
         outcome.promise().map(str::to_owned)
     }
 
@@ -100,7 +95,7 @@ impl Shrink {
     async fn first(&mut self, candidates: Vec<Vec<Act>>) -> Option<Vec<Act>> {
         for some in candidates.chunks(self.jobs) {
             self.trials += some.len() as u64;
-            let trials = some.iter().enumerate().map(|(slot, acts)| self.breaks(acts, slot));
+            let trials = some.iter().map(|acts| self.breaks(acts));
             let broken = join_all(trials).await;
             let found = broken.iter().position(|broken| broken.as_ref() == Some(&self.promise));
             if let Some(found) = found {
@@ -151,8 +146,4 @@ impl Shrink {
 fn halved(act: &Act) -> Option<Act> {
     let length = act.until_ms?.saturating_sub(act.at_ms) / 2;
     (length >= LENGTH_MS_MIN).then(|| Act { until_ms: Some(act.at_ms + length), ..act.clone() })
-}
-
-fn trial_path(seed: u64, slot: usize) -> PathBuf {
-    Path::new(&std::env::temp_dir()).join(format!("flotilla-trial-{}-{seed}-{slot}.jsonl", std::process::id()))
 }

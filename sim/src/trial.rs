@@ -3,12 +3,14 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::planted::Bug;
 use tokio::process::Command;
 
-use crate::report::Report;
+use crate::report::{HOST_FAILED, PROVES_NOTHING, Report};
+use crate::schedule::Schedule;
 
 /// Real time that a run may take, on a machine that is busy with others.
 const DEADLINE: Duration = Duration::from_secs(600);
@@ -22,6 +24,8 @@ pub struct Trial {
     pub events: Option<PathBuf>,
     /// Further arguments of `sim seed`.
     pub options: Vec<String>,
+    /// Takes the place of [`DEADLINE`].
+    pub timeout: Option<Duration>,
 }
 
 pub enum Outcome {
@@ -42,10 +46,25 @@ impl Trial {
         self
     }
 
-    /// Runs a forked majority instead of the clients and their faults.
-    pub fn forked(mut self) -> Self {
-        self.options.push("--fork".to_owned());
+    /// Ends the run at its first violation.
+    pub fn fail_fast(mut self) -> Self {
+        self.options.push("--fail-fast".to_owned());
         self
+    }
+
+    /// Runs `schedule`, by way of a temporary file.
+    pub async fn run_with(mut self, schedule: &Schedule) -> Outcome {
+        static FILES: AtomicU64 = AtomicU64::new(0);
+        let name = format!("flotilla-trial-{}-{}.jsonl", std::process::id(), FILES.fetch_add(1, Ordering::Relaxed));
+        let path = std::env::temp_dir().join(name);
+        if let Err(error) = schedule.write(&path) {
+            panic!("a trial needs its schedule: {error:#}");
+        }
+
+        self.schedule = Some(path.clone());
+        let outcome = self.run().await;
+        drop(std::fs::remove_file(&path));
+        outcome
     }
 
     pub async fn run(&self) -> Outcome {
@@ -58,18 +77,27 @@ impl Trial {
             }
         }
         let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
-        match tokio::time::timeout(DEADLINE, running).await {
+        let timeout = self.timeout.unwrap_or(DEADLINE);
+        match tokio::time::timeout(timeout, running).await {
             Ok(Ok(output)) => match serde_json::from_slice(&output.stdout) {
                 Ok(report) => Outcome::Ended(report),
                 Err(_) => Outcome::Broken(format!("{}: {}", output.status, first_panic(&output.stderr))),
             },
             Ok(Err(error)) => Outcome::Broken(format!("cannot be run: {error}")),
-            Err(_) => Outcome::Broken(format!("no verdict within {} s", DEADLINE.as_secs())),
+            Err(_) => Outcome::Broken(format!("no verdict within {} s", timeout.as_secs())),
         }
     }
 }
 
 impl Outcome {
+    /// The report of a run in which a checker names a broken promise. A failure of the simulation itself is none.
+    pub fn into_finding(self) -> Option<Report> {
+        let Outcome::Ended(report) = self else { return None };
+        let first = report.violations.first()?;
+        let is_void = first.starts_with(HOST_FAILED) || first.ends_with(PROVES_NOTHING);
+        if is_void { None } else { Some(report) }
+    }
+
     /// The name of the first broken promise, if any.
     pub fn promise(&self) -> Option<&str> {
         match self {

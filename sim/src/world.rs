@@ -29,6 +29,7 @@ use crate::operator::{RoomCall, RoomCalls};
 use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, set_heal_time};
 use crate::probe::Probe;
 use crate::process::Order;
+use crate::report::{HOST_FAILED, PROVES_NOTHING};
 use crate::schedule::Schedule;
 use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
@@ -195,7 +196,7 @@ impl World {
                     break;
                 }
                 Err(error) => {
-                    self.violate(format!("a host failed: {error}"));
+                    self.violate(format!("{HOST_FAILED}: {error}"));
                     break;
                 }
             }
@@ -478,10 +479,10 @@ fn check(schedule: &Schedule, history: &mut History) {
     if (has_log && history.acknowledged.is_empty())
         || (schedule.has(Workload::Table) && history.table.acknowledged.is_empty())
     {
-        history.violate(END, "the workload acknowledged nothing: the run proves nothing".to_string());
+        history.violate(END, format!("the workload acknowledged nothing: {PROVES_NOTHING}"));
     }
     if schedule.has(Workload::Logins) && history.logins.life(Credential::Anonymous).revoked.is_none() {
-        history.violate(END, "logins were never required: the run proves nothing".to_string());
+        history.violate(END, format!("logins were never required: {PROVES_NOTHING}"));
     }
     if !history.violations.is_empty() {
         return;

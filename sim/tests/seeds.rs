@@ -61,6 +61,24 @@ fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
     }
 }
 
+#[test]
+#[ignore = "test-all: slow"]
+fn the_planted_bugs_that_fit_in_five_minutes_are_found() {
+    mutants(&["--seconds", "300"]);
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn every_planted_bug_is_found() {
+    mutants(&[]);
+}
+
+/// The command prints its table itself; the last line says how many bugs were left out.
+fn mutants(arguments: &[&str]) {
+    let status = Command::new(env!("CARGO_BIN_EXE_sim")).arg("mutants").args(arguments).status();
+    assert!(status.expect("the simulation starts").success(), "a planted bug is not found");
+}
+
 fn sweep(seeds: &str) {
     assert!(succeeds(&["run", "--seeds", seeds]), "make sim-seed SEED=N tells the story of a failed seed");
 }

@@ -66,13 +66,19 @@ pub const KINDS: [Kind; 5] = [
 /// The dead-letter queue.
 const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2, ..PLAIN };
 
+/// The kinds that `seed` picks.
+pub fn kinds_of(seed: u64) -> Vec<Kind> {
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);
+    KINDS.choose_multiple(&mut rng, PLAYED).copied().collect()
+}
+
 /// Makes the queues of this seed, through any node.
 pub async fn prepare(seed: u64, nodes: u32, history: &SharedHistory) {
     // The checkers read the whole logs, so settled messages must not give way on a full disk.
     admin::configure_cluster(nodes, &[("log.retention.ms", "-1".to_owned())]).await;
 
-    let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);
-    let mut kinds: Vec<Kind> = KINDS.choose_multiple(&mut rng, PLAYED).copied().collect();
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0xDEC1);
+    let mut kinds = kinds_of(seed);
     if kinds.iter().any(|kind| kind.has_dead_letters) {
         kinds.push(DEAD);
     }

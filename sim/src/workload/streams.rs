@@ -38,12 +38,16 @@ const LIMITED_RULES: &[(&str, &str)] = &[("delivery.limit", "2"), ("dead.letter.
 const KEYED_RULES: &[(&str, &str)] = &[("ordered.by", "header:lane")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Limit {
+pub enum Limit {
     None,
     /// `MAXLEN` in every XADD.
     Length,
     /// `retention.bytes` of the stream's topic.
     Bytes,
+}
+
+pub fn limit_of(seed: u64) -> Limit {
+    [Limit::None, Limit::Length, Limit::Bytes, Limit::None][(seed / 6 % 4) as usize]
 }
 
 /// When the writers end.
@@ -52,7 +56,7 @@ fn writing_end() -> Duration {
 }
 
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
-    let limit = [Limit::None, Limit::Length, Limit::Bytes, Limit::None][(seed / 6 % 4) as usize];
+    let limit = limit_of(seed);
     history.borrow_mut().streams.stream.spared = (limit != Limit::None).then_some(SPARED);
     history.borrow_mut().streams.is_played = true;
     let _judged_by_the_checkers =

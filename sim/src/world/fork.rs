@@ -19,6 +19,7 @@ use crate::cluster::{State, View};
 use crate::history::History;
 use crate::panics;
 use crate::plan::NODES;
+use crate::report::{HOST_FAILED, PROVES_NOTHING};
 use crate::schedule::Schedule;
 use crate::workload::SharedHistory;
 
@@ -121,9 +122,9 @@ impl World {
         let until = self.now() + PATIENCE;
         while !holds(self) {
             if self.now() >= until {
-                return Err(format!("the fork does not come about: {PATIENCE:?} pass before {what}"));
+                return Err(format!("the fork does not come about: {PATIENCE:?} pass before {what}; {PROVES_NOTHING}"));
             }
-            self.step().map_err(|error| format!("a host failed: {error}"))?;
+            self.step().map_err(|error| format!("{HOST_FAILED}: {error}"))?;
         }
         Ok(())
     }

@@ -1,0 +1,156 @@
+//! Where to look for each planted bug: the workloads, the scenarios and the seeds that can show it.
+//! A recipe only saves time. The search also tries the usual faults of a seed, and every run has all its checkers.
+
+use model::planted::Bug;
+
+use super::kept::KeptRun;
+use crate::draw::{Workload, Workloads};
+use crate::nemesis;
+use crate::nemesis::focus::{self, Lane};
+use crate::plan::NODES;
+use crate::schedule::Schedule;
+use crate::workload::{queues, streams};
+
+/// How long the faults of the first attempts last, and those of all later ones.
+const SHORT_MS: [u64; 2] = [5_000, 10_000];
+const LONG_MS: u64 = 18_000;
+/// One attempt in so many has the usual faults of its seed.
+const USUAL_EVERY: usize = 4;
+
+const ISOLATION: Lane = &["a node is isolated"];
+const DEPOSALS: Lane = &["a node is isolated", "a node is not heard", "a node is paused"];
+const SILENCES: Lane = &["a node does not hear", "a node is isolated", "a link is slow and lossy"];
+const LAGS: Lane = &["a link is slow and lossy", "two nodes lose each other", "a disk is slow"];
+const LASTING_CUT: Lane = &["one link stays cut"];
+const LOST_ANSWERS: Lane = &["connections are reset", "a raft ends by itself", "a node is not heard"];
+const LOST_CLIENTS: Lane = &["connections of clients go half-open", "clients lose a node"];
+const DEATHS: Lane = &["a node is killed", "a node loses power"];
+const RESTARTS: Lane = &["a node is killed", "all nodes are killed"];
+const POWER_BLINKS: Lane = &["a node loses power for a moment"];
+const SLOW_DISKS: Lane = &["a disk is slow"];
+const FULL_DISKS: Lane = &["all disks are full"];
+const FAILED_SYNCS: Lane = &["a sync fails"];
+const LOST_DISK: Lane = &["a disk is lost"];
+const OLD_VOLUME: Lane = &["an old volume comes back"];
+const CLOCK_JUMPS: Lane = &["a clock jumps an hour"];
+const TRANSFERS: Lane = &["leaders are moved about"];
+const NEW_LEADERS: Lane = &["queues lose their leaders"];
+const MOVES: Lane = &["replicas are moved about"];
+const OPERATIONS: Lane = &["operators work on the cluster"];
+const UPGRADE: Lane = &["nodes are upgraded"];
+
+struct Recipe {
+    workloads: Workloads,
+    lanes: Vec<Lane>,
+}
+
+impl Recipe {
+    fn new(workloads: &[Workload], lanes: &[Lane]) -> Self {
+        Self { workloads: workloads.iter().copied().collect(), lanes: lanes.to_vec() }
+    }
+}
+
+/// The run that the search tries for `bug` after `attempts` others.
+pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
+    let seed = (1..u64::MAX).filter(|seed| can_show(bug, *seed)).nth(attempts).expect("many seeds can show a bug");
+    let Recipe { workloads, lanes } = recipe(bug);
+    let schedule = if bug == Bug::ForkUnnoticed {
+        Schedule::fork()
+    } else if (attempts + 1).is_multiple_of(USUAL_EVERY) || (lanes.is_empty() && attempts >= USUAL_EVERY) {
+        nemesis::schedule(seed, NODES, workloads)
+    } else {
+        focus::schedule(seed, workloads, &lanes, SHORT_MS.get(attempts).copied().unwrap_or(LONG_MS))
+    };
+    KeptRun { bug, seed, schedule }
+}
+
+/// Whether `seed` picks the kind of queue or stream that the bug needs.
+fn can_show(bug: Bug, seed: u64) -> bool {
+    let mut kinds = queues::kinds_of(seed).into_iter();
+    match bug {
+        Bug::DeadLetterOnce | Bug::DeadLetterAgain => kinds.all(|kind| kind.has_dead_letters),
+        Bug::PublishedAgain => kinds.any(|kind| kind.deduplicates),
+        Bug::PriorityInverted => kinds.any(|kind| kind.priority_max > 0),
+        Bug::ExpiryEarly => kinds.any(|kind| kind.ttl_ms.is_some()),
+        Bug::WallClockFollowed => kinds.any(|kind| kind.retry_ms.is_some()),
+        Bug::LimitUnasked => kinds.all(|kind| kind.failures_max.is_none()),
+        Bug::LossUncounted => kinds.any(|kind| kind.failures_max.is_some()),
+        Bug::EveryCursorPins => streams::limit_of(seed) == streams::Limit::Bytes,
+        _ => true,
+    }
+}
+
+fn recipe(bug: Bug) -> Recipe {
+    use Bug::*;
+    use Workload::*;
+    match bug {
+        AcknowledgeBeforeSync | VoteNotSynced => Recipe::new(&[Table], &[]),
+        PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
+        SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
+        LeaderRestore | DigestIgnored => Recipe::new(&[Log], &[POWER_BLINKS, SLOW_DISKS]),
+        RestoredUnasked => Recipe::new(&[Log], &[OLD_VOLUME]),
+        VotesUnkept | CommitWithoutQuorum | HighWatermarkAhead | DroppedTruncation => Recipe::new(&[Log], &[ISOLATION]),
+        EndWithoutQuorum | BackupOfDeposed | SleepUnasked | SleepThroughEntries => Recipe::new(&[Log], &[DEPOSALS]),
+        FailedSyncAcknowledged => Recipe::new(&[Log], &[FAILED_SYNCS]),
+        TablesAheadOfApplied | ProducersNotRestored | EpochsNotStored => Recipe::new(&[Log], &[RESTARTS]),
+        SkippedDedup | DuplicateWrongOffset => Recipe::new(&[Log], &[LOST_CLIENTS, DEPOSALS]),
+        RefusalOvertaken => Recipe::new(&[Log], &[SILENCES, SLOW_DISKS]),
+        WipedDiskVotes => Recipe::new(&[Table], &[LOST_DISK]),
+        EndBeforeOwnTerm => Recipe::new(&[Log], &[TRANSFERS, DEPOSALS]),
+        GroupReused => Recipe::new(&[Admins], &[]),
+        ImageNotAwaited => Recipe::new(&[Admins], &[LAGS]),
+        CreationForgotten => Recipe::new(&[Admins], &[LOST_ANSWERS, TRANSFERS]),
+        DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
+        PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
+        SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
+        CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
+        LearnerNotCaughtUp | ChangeForgotten => Recipe::new(&[Table], &[MOVES, DEPOSALS]),
+        OvertakenAwaited => Recipe::new(&[Table, Admins], &[OPERATIONS]),
+        FinalizedUnasked => Recipe::new(&[Table], &[UPGRADE]),
+        ReadyByMemory => Recipe::new(&[Table], &[ISOLATION]),
+        ZombieCommit | DoubleOwner | OwnerNotAwaited | LostRebalance | InstanceNotFenced => Recipe::new(&[Groups], &[]),
+        CommitUncommitted => Recipe::new(&[Groups], &[DEPOSALS]),
+        UnackedOrphaned | PriorityInverted | ExpiryEarly | CopiesForgotten => Recipe::new(&[Queues], &[]),
+        LimitUnasked | LossUncounted => Recipe::new(&[Queues], &[]),
+        DeadLetterOnce | DeadLetterAgain | ConfirmBeforeQuorum => Recipe::new(&[Queues], &[NEW_LEADERS, DEPOSALS]),
+        FailuresForgotten => Recipe::new(&[Queues], &[NEW_LEADERS]),
+        SettledBeforeCommit => Recipe::new(&[Queues], &[NEW_LEADERS, SLOW_DISKS]),
+        PublishedAgain => Recipe::new(&[Queues], &[LOST_CLIENTS]),
+        WallClockFollowed => Recipe::new(&[Queues], &[CLOCK_JUMPS]),
+        BytesEstimated | HungConsumerFed => Recipe::new(&[Probes], &[]),
+        BlockedPublishDropped => Recipe::new(&[Probes], &[FULL_DISKS]),
+        PlacesForgotten => Recipe::new(&[Probes], &[TRANSFERS]),
+        CutLinkIgnored => Recipe::new(&[Probes], &[LASTING_CUT]),
+        StaleRouteTrusted => Recipe::new(&[Probes], &[LAGS, DEATHS]),
+        ProofUnchecked | AllowedOnceIsAllowed | RemovedDenyStays => Recipe::new(&[Logins], &[]),
+        StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
+        BornIgnored | EveryCursorPins | CheckpointForgetsOwners => Recipe::new(&[Redis], &[]),
+        TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),
+        AcceptedBeforeCommit | KeyFreedEarly => Recipe::new(&[Redis], &[NEW_LEADERS, DEPOSALS]),
+        StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
+        ExpectationIgnored | SkipRemoves => Recipe::new(&[Nats], &[]),
+        AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
+        HandlersOutliveLink => Recipe::new(&[Library], &[LOST_CLIENTS, RESTARTS]),
+        ForkUnnoticed => Recipe::new(&[], &[]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::plan::HEAL_MS;
+
+    #[test]
+    fn every_recipe_keeps_the_law_and_heals_in_time() {
+        for &bug in Bug::ALL {
+            for attempts in 0..20 {
+                let schedule = candidate(bug, attempts).schedule;
+                assert_eq!(nemesis::law::check(&schedule), Ok(()), "{bug:?}");
+                let heal_time = Duration::from_millis(schedule.setup.heal_ms.unwrap_or(HEAL_MS));
+                assert!(schedule.healed() <= heal_time, "{bug:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Searches for schedules that find planted bugs: one attempt for each bug in turn, so that a rare bug holds up no
+//! other. Writes each find at once, and counts the failed attempts in a file beside the binary, so that the next search
+//! goes on from there.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use model::planted::Bug;
+use tokio::time::Instant;
+
+use super::kept::KeptRun;
+use super::recipe;
+use crate::nemesis::law;
+use crate::report::Report;
+use crate::schedule::Schedule;
+use crate::trial::Trial;
+
+/// A bug may make a node spin, which finds nothing.
+const PLANTED_TIMEOUT: Duration = Duration::from_secs(60);
+/// A schedule of so few acts is not shrunk: with several chances to meet its bug, it drifts less.
+const FEW_ACTS: usize = 8;
+
+pub struct Search {
+    pub seeds_max: u64,
+    pub shrinks_max: usize,
+    pub jobs: usize,
+}
+
+impl Search {
+    /// Replaces the schedules of `bugs`, and returns the bugs that are left without one.
+    pub async fn run(&self, mut bugs: Vec<Bug>, has_time: impl Fn() -> bool) -> anyhow::Result<Vec<Bug>> {
+        bugs.iter().copied().try_for_each(KeptRun::remove)?;
+        let path = beside_binary("mutants-attempts.json")?;
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        let mut failed: BTreeMap<String, usize> = serde_json::from_str(&text).unwrap_or_default();
+
+        for _ in 0..self.seeds_max {
+            if bugs.is_empty() || !has_time() {
+                break;
+            }
+            let mut round: Vec<(Bug, usize)> =
+                bugs.iter().map(|bug| (*bug, failed.get(bug.name()).copied().unwrap_or_default())).collect();
+            round.sort_by_key(|(_, number)| *number);
+            let timely = round.into_iter().take_while(|_| has_time());
+            let attempts = timely.map(|(bug, number)| async move { (bug, self.attempt(bug, number).await) });
+
+            let mut ended = stream::iter(attempts).buffer_unordered(self.jobs);
+            while let Some((bug, is_found)) = ended.next().await {
+                if is_found? {
+                    bugs.retain(|other| *other != bug);
+                    failed.remove(bug.name());
+                } else {
+                    *failed.entry(bug.name().to_owned()).or_default() += 1;
+                }
+                fs::write(&path, serde_json::to_string(&failed)?)?;
+            }
+        }
+        Ok(bugs)
+    }
+
+    /// Returns whether the attempt has found the bug, and written its schedule.
+    async fn attempt(&self, bug: Bug, number: usize) -> anyhow::Result<bool> {
+        let started = Instant::now();
+        let mut run = recipe::candidate(bug, number);
+        let Some(report) = finding(&run, &run.schedule).await else { return Ok(false) };
+
+        // Part of a scenario, such as half an upgrade, may fail without the bug.
+        let mut schedules = vec![self.shrink(&run, &report).await, run.schedule.clone()];
+        schedules.dedup();
+        for schedule in schedules {
+            run.schedule = schedule;
+            let clean = Trial::of(run.seed).fail_fast().run_with(&run.schedule).await;
+            let Some(promise) = clean.promise() else {
+                run.write()?;
+                run.print_row(report.promise().unwrap_or_default(), started);
+                return Ok(true);
+            };
+
+            let path = beside_binary(&run.file_name())?;
+            run.schedule.write(&path)?;
+            println!("{promise} without any bug: sim seed {} --schedule {}", run.seed, path.display());
+        }
+        Ok(false)
+    }
+
+    /// Drops the later or else the earlier half of the acts, for as long as the same promise breaks.
+    async fn shrink(&self, run: &KeptRun, report: &Report) -> Schedule {
+        let mut best = run.schedule.clone();
+        let mut keeps_earlier = true;
+        for _ in 0..self.shrinks_max {
+            if best.acts.len() <= FEW_ACTS {
+                break;
+            }
+            // Acts after the violation cannot have caused it, so they go first.
+            let before = best.acts.partition_point(|act| act.at_ms <= report.simulated_ms);
+            let (earlier, later) = best.acts.split_at(if before < best.acts.len() { before } else { before / 2 });
+            let acts = if keeps_earlier { earlier } else { later };
+            let fewer = Schedule { setup: best.setup.clone(), acts: acts.to_vec() };
+
+            let is_lawful = law::check(&fewer).is_ok();
+            if is_lawful && finding(run, &fewer).await.is_some_and(|again| again.promise() == report.promise()) {
+                best = fewer;
+                keeps_earlier = true;
+            } else if keeps_earlier {
+                keeps_earlier = false;
+            } else {
+                break;
+            }
+        }
+        best
+    }
+}
+
+/// Runs `schedule` with the seed and the bug of `run`.
+async fn finding(run: &KeptRun, schedule: &Schedule) -> Option<Report> {
+    let trial = Trial { timeout: Some(PLANTED_TIMEOUT), ..Trial::of(run.seed) };
+    trial.planted(Some(run.bug)).fail_fast().run_with(schedule).await.into_finding()
+}
+
+fn beside_binary(name: &str) -> anyhow::Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name(name))
+}

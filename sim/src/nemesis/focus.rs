@@ -1,0 +1,56 @@
+//! Draws a short, dense schedule from a few named scenarios, for the search for a planted bug.
+//! The caller chooses scenarios that keep the `law` together.
+
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use super::scenarios::ALL;
+use super::{SALT, every, play};
+use crate::draw::Workloads;
+use crate::plan::{BEGIN_MS, HEAL_MS, NODES};
+use crate::schedule::{Act, Schedule, Setup};
+
+/// Between two scenarios of a lane: about an election.
+const PAUSE_MS: std::ops::Range<u64> = 300..1_500;
+/// Some faults outlast the timeouts of clients and checkers, which are up to three seconds.
+const LENGTH_MS: std::ops::Range<u64> = 500..4_500;
+
+/// The names of scenarios that follow each other at random, or the name of one that fills a run.
+pub type Lane = &'static [&'static str];
+
+/// A schedule in which the `lanes` run side by side for about `length_ms`, and which heals when they are over.
+pub fn schedule(seed: u64, workloads: Workloads, lanes: &[Lane], length_ms: u64) -> Schedule {
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
+    let until_ms = BEGIN_MS + length_ms;
+    let mut acts = Vec::new();
+    for &lane in lanes {
+        acts.extend(play_lane(lane, until_ms, &mut rng));
+    }
+
+    let heal_ms = (end_ms(&acts) + 1).max(until_ms).min(HEAL_MS);
+    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), fork: false }, ..Schedule::new(acts) }
+}
+
+fn play_lane(lane: Lane, until_ms: u64, rng: &mut SmallRng) -> Vec<Act> {
+    let mut acts = Vec::new();
+    let mut at = BEGIN_MS + rng.random_range(PAUSE_MS);
+    while at < until_ms {
+        let name = *lane.choose(rng).expect("a lane names a scenario");
+        let scenario = every().find(|scenario| scenario.name == name).expect("a scenario has this name");
+        let fills_the_run = ALL.iter().all(|free| free.name != name);
+        if fills_the_run {
+            play(scenario, BEGIN_MS, until_ms, NODES, rng, &mut acts);
+            break;
+        }
+
+        let over = at + rng.random_range(LENGTH_MS);
+        play(scenario, at, over, NODES, rng, &mut acts);
+        at = at.max(end_ms(&acts)) + rng.random_range(PAUSE_MS);
+    }
+    acts
+}
+
+fn end_ms(acts: &[Act]) -> u64 {
+    acts.iter().map(|act| act.until_ms.unwrap_or(act.at_ms)).max().unwrap_or_default()
+}
