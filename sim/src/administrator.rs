@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use model::controller::security::{ANY, CLUSTER_NAME, Grant, Kind, Operation, SecurityChange, UserChange};
 use model::controller::topology::DEFAULT_VHOST;
-use node::access::{Caller, passwords};
-use node::cluster::{NotSecured, Switch, Throw};
-use node::config::Secret;
-use node::rooms::Rooms;
+use node_core::access::{Caller, passwords};
+use node_core::cluster::{NotSecured, SecuritySwitch, SwitchChange};
+use node_core::config::Secret;
+use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
@@ -75,7 +75,7 @@ impl Change {
         } else if let Self::Remove(old) = self {
             cluster.secure_one(&owner, SecurityChange::RemoveUser(old.name())).await?;
         } else {
-            cluster.set_switch(&owner, Switch::Login, Throw::Forced).await?;
+            cluster.set_switch(&owner, SecuritySwitch::Login, SwitchChange::Forced).await?;
         }
         Ok(rooms.image().version)
     }

@@ -13,12 +13,14 @@ use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
 use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NATS_PORT, NODES, PEER_PORT, Password, REDIS_PORT, host};
 use crate::process::{Order, Process};
-use node::config::units::{Raw, Setting};
-use node::config::users::Users;
-use node::config::{Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Storage};
-use node::rooms::Rooms;
-use node::seams::Seams;
-use node::seams::formats::Formats;
+use node_core::config::units::{Raw, Setting};
+use node_core::config::users::Users;
+use node_core::config::{
+    Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Storage,
+};
+use node_core::rooms::Rooms;
+use node_core::seams::Seams;
+use node_core::seams::formats::Formats;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

@@ -10,9 +10,9 @@ use crate::fault::Fault;
 use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
 use model::{NodeId, PartitionIndex};
-use node::access::Caller;
-use node::cluster::{ClusterAdmin, FeatureChange, NotBegun};
-use node::rooms::Rooms;
+use node_core::access::Caller;
+use node_core::cluster::{ClusterAdmin, FeatureChange, NotBegun};
+use node_core::rooms::Rooms;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

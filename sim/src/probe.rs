@@ -27,7 +27,7 @@ use crate::plan::{GRACE, LEDGER, LEDGER_BYTES, heal_time};
 use model::controller::Image;
 use model::partition::PartitionMachine;
 use model::{GroupId, ReplicaId};
-use node::rooms::Rooms;
+use node_core::rooms::Rooms;
 use raft::{Group, Mark};
 use tokio::sync::watch;
 

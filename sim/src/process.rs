@@ -7,14 +7,24 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
-use node::config::{Config, Extras};
-use node::rooms::Rooms;
-use node::seams::Seams;
+use node_core::config::{Config, Extras};
+use node_core::rooms::Rooms;
+use node_core::seams::Seams;
+use node_core::{Doors, Node};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+/// No workload uses the admin port, which would cost more to compile than all other doors.
+const DOORS: Doors = Doors {
+    admin: None,
+    kafka: Some(node_kafka::door),
+    redis: Some(node_redis::door),
+    nats: Some(node_nats::door),
+    amqp: Some(node_amqp::door),
+};
 
 /// An order from the world to a running node.
 pub enum Order {
@@ -105,7 +115,7 @@ async fn run(
     rooms: Arc<Mutex<Option<Rooms>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
-    let mut node = node::Node::start_with(config, extras, seams).await.map_err(|error| error.to_string())?;
+    let mut node = Node::start(config, extras, seams, DOORS).await.map_err(|error| error.to_string())?;
     *rooms.lock() = Some(node.rooms().clone());
     let ended = loop {
         tokio::select! { biased;

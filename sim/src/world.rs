@@ -35,9 +35,9 @@ use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
 use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
 use model::{GroupId, NodeId};
-use node::access::Permit;
-use node::rooms::Rooms;
-use node::seams::formats::Formats;
+use node_core::access::Permit;
+use node_core::rooms::Rooms;
+use node_core::seams::formats::Formats;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::mpsc;
@@ -101,7 +101,11 @@ impl World {
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
         let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
-        let older = if seed % 5 < 3 { Formats::PREVIOUS } else { Formats::BASELINE };
+        let older = match seed % 5 {
+            0 | 1 => Formats::PREVIOUS,
+            2 => Formats::RELEASE_0_1,
+            _ => Formats::BASELINE,
+        };
         let mut world = Self {
             sim,
             machines,

@@ -9,9 +9,9 @@ use model::controller::security::{
     self, ANY, Acl, Authorization, Grant, Kind, Operation, SecurityChange, USER_TYPE, UserChange,
 };
 use model::controller::topology::DEFAULT_VHOST;
-use node::access::{Caller, passwords};
-use node::cluster::NotSecured;
-use node::rooms::Rooms;
+use node_core::access::{Caller, passwords};
+use node_core::cluster::NotSecured;
+use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::partition::PartitionMachine;
-use model::stream::Stream;
+use model::stream::StreamState;
 use model::{GroupId, Out};
 
 use crate::cluster::View;
@@ -16,7 +16,7 @@ const EVERY: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub struct StreamsAgree {
     /// The first stream that was seen at each applied entry.
-    seen: BTreeMap<(GroupId, u64), Stream>,
+    seen: BTreeMap<(GroupId, u64), StreamState>,
     next: Duration,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::BytesMut;
-use node::access::Refusal;
+use node_core::access::AccessError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use turmoil::net::TcpStream;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
@@ -53,7 +53,7 @@ impl Connection {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(password.plain().into());
         match self.ask(SASL_VERSION, &request).await?.error_code {
             0 => Ok(()),
-            code if code == ErrorCode::SaslAuthenticationFailed as i16 => Err(Refusal::WrongLogin.into()),
+            code if code == ErrorCode::SaslAuthenticationFailed as i16 => Err(AccessError::WrongLogin.into()),
             code => bail!("the login ends with error {code}"),
         }
     }
@@ -87,7 +87,7 @@ impl Connection {
 /// Asks `node` for the brokers on a new connection, without a deadline.
 ///
 /// # Errors
-/// [`Refusal::WrongLogin`], or the node does not answer.
+/// [`AccessError::WrongLogin`], or the node does not answer.
 pub async fn visit(node: u32, login: Option<Password>) -> anyhow::Result<()> {
     let request = MetadataRequest::default().with_topics(Some(Vec::new()));
     Connection::open(node, login).await?.ask(METADATA_VERSION, &request).await.map(drop)

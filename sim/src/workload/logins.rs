@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use model::{NodeId, StoreId};
-use node::access::Refusal;
-use node::config::{Raft, Secret};
-use node::peer::directory::Directory;
-use node::peer::hello::{self, Lane};
-use node::seams::formats::HELLO;
+use node_core::access::AccessError;
+use node_core::config::{Raft, Secret};
+use node_core::peer::directory::Directory;
+use node_core::peer::hello::{self, Lane};
+use node_core::seams::formats::HELLO;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
@@ -60,7 +60,7 @@ impl Caller {
             let from = now();
             let outcome = match timeout(DEADLINE, Box::pin(self.call(node, credential, &mut rng))).await {
                 Ok(Ok(())) => Outcome::Served,
-                Ok(Err(error)) if error.downcast_ref() == Some(&Refusal::WrongLogin) => Outcome::Wrong,
+                Ok(Err(error)) if error.downcast_ref() == Some(&AccessError::WrongLogin) => Outcome::Wrong,
                 _ => Outcome::Unserved,
             };
             history.borrow_mut().attempt(Attempt { credential, node, port: self.port(), from, until: now(), outcome });

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
-use node::access::{AlterConfigs, Caller};
-use node::cursors::Address;
-use node::rooms::Rooms;
+use node_core::access::{AlterConfigs, Caller};
+use node_core::cursors::CursorAddress;
+use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::timeout;
@@ -122,11 +122,11 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
 /// Returns whether the node confirms the rules, for which Redis has no command.
 async fn set_rules(rooms: Rooms, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
     let owner = Caller::owner();
-    let address = Address { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
-    let Ok(cursor) = rooms.queues.cursor_for(&owner, AlterConfigs, address) else { return false };
+    let address = CursorAddress { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
+    let Ok(cursor) = rooms.queues.cursors().cursor_for(&owner, AlterConfigs, address) else { return false };
 
     let rules = rules.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    rooms.queues.set_rules(&owner, &cursor, rules).await.is_ok()
+    rooms.queues.cursors().set_rules(&owner, &cursor, rules).await.is_ok()
 }
 
 /// Reads the stream and its dead letters until nothing is left to do.

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::controller::NewTopic;
-use node::access::{Caller, Permit};
-use node::cluster::random_topic_id;
-use node::log::NewRecord;
-use node::rooms::Rooms;
+use node_core::access::{Caller, Permit};
+use node_core::cluster::random_topic_id;
+use node_core::log::NewRecord;
+use node_core::rooms::Rooms;
 use rand::Rng;
 
 use super::World;

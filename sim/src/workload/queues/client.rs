@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
-use node::access::Refusal;
+use node_core::access::AccessError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use turmoil::net::TcpStream;
@@ -80,7 +80,7 @@ impl Connection {
         timeout(DEADLINE, Self::log_in(node, password)).await.context("connecting takes too long")?
     }
 
-    /// Like [`Self::open_as`], without a deadline. A final refusal is [`Refusal::WrongLogin`].
+    /// Like [`Self::open_as`], without a deadline. A final refusal is [`AccessError::WrongLogin`].
     pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
@@ -225,7 +225,7 @@ impl Connection {
             Kind::Heartbeat => return Ok(None),
             Kind::Method => match Method::decode(frame.payload)? {
                 Method::Connection(connection::Method::Close(close)) if close.reply_code == ACCESS_REFUSED => {
-                    return Err(Refusal::WrongLogin.into());
+                    return Err(AccessError::WrongLogin.into());
                 }
                 Method::Connection(connection::Method::Close(connection::Close {
                     reply_code: NOT_ALLOWED, ..
