@@ -4,14 +4,18 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::PoisonError;
 
-use harness::{Servers, binary, clock, repository};
+use harness::{Servers, binary, repository};
 use tempfile::TempDir;
 
-use crate::set::{NODES, Open, Set, succeeded, today};
-use crate::{ONE_AT_A_TIME, READY_WITHIN};
+use crate::ONE_AT_A_TIME;
+use crate::set::{NODES, Open, Set, TOKEN, succeeded};
 
 /// Each stored backup, and the release whose killed nodes it copies.
-const STORED: [(&str, &str); 2] = [("backup-format-1.tar.xz", "8b48b01"), ("dcd32d8/backup.tar.xz", "dcd32d8")];
+const STORED: [(&str, &str); 3] = [
+    ("backup-format-1.tar.xz", "8b48b01"),
+    ("dcd32d8/backup.tar.xz", "dcd32d8"),
+    ("95145a06/backup.tar.xz", "95145a06"),
+];
 
 #[test]
 fn a_new_backup_is_restored_whole() {
@@ -31,28 +35,26 @@ fn stored_backups_are_restored_whole() {
     }
 }
 
-/// Takes a backup of a cluster that runs on a copy of `set`.
+/// Takes an administrator's backup of a cluster that runs on a copy of `set`.
 pub fn take(set: &Set) -> TempDir {
     let backup = tempfile::tempdir().expect("a folder");
     let source = Open::copy(set);
     let admin = source.servers.nodes[0].admin().to_string();
-    run(Command::new(binary()).arg("backup").arg(backup.path()).args(["--admin", &admin]));
+    let token = source.servers.home.path().join("token");
+    std::fs::write(&token, TOKEN).expect("a file");
+    run(Command::new(binary()).arg("backup").arg(backup.path()).args(["--admin", &admin, "--token-file"]).arg(token));
     backup
 }
 
 fn restore(backup: &Path, set: &Set) {
     let mut told = set.told();
-    let mut servers = Servers::new(NODES, &[]);
+    let servers = Servers::new(NODES, &[]);
     run(Command::new(binary()).arg("restore").arg(backup).arg(servers.home.path()));
-    let ids = servers.ids();
-    clock::turn(&mut servers, &ids, set.day() - today());
-    servers.start_all();
-    servers.ready_within(READY_WITHIN);
     let cluster = told["holds"]["cluster"].as_object_mut().expect("an object");
     cluster.retain(|name, _| !["id", "nodes", "operations", "reassignments"].contains(&name.as_str()));
     // An unfinished move is restored at its target.
     told["holds"]["topics"]["parked"]["partitions"][0]["replicas"] = serde_json::json!([3]);
-    Open { servers }.await_same(&told["holds"]);
+    Open::start(servers, set.day()).await_same(&told["holds"]);
 }
 
 fn run(command: &mut Command) {

@@ -44,9 +44,16 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
     assert!(!sets.is_empty(), "no folders are stored");
     for set in sets {
         println!("{}", set.name);
-        let mut open = Open::unpack(Servers::new(NODES, SETTINGS).with_redis(), &set.archive(), set.day());
+        let mut settings = SETTINGS.to_vec();
+        if set.level() >= 4 {
+            // go_on.py closes a cluster that has rules, which needs a secret.
+            settings.push("cluster.secret=sixteen bytes or more");
+        }
+        let mut open = Open::unpack(Servers::new(NODES, &settings), &set.archive(), set.day());
         open.await_same(&set.told()["holds"]);
-        streams_wait_for_finalize(&open);
+        if set.level() < 4 {
+            streams_wait_for_finalize(&open);
+        }
         open.run("go_on.py", &[]);
         redis::run(open.servers.nodes[0].redis(), "XADD new-stream * a 1; XGROUP CREATE new-stream workers 0");
         let before = open.read();
@@ -59,7 +66,6 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
     }
 }
 
-/// Every stored release is below storage level 4.
 fn streams_wait_for_finalize(open: &Open) {
     for command in ["XADD new-stream * a 1", "XGROUP CREATE new-stream workers 0 MKSTREAM"] {
         let refusal = redis::send(&mut redis::cli(open.servers.nodes[0].redis()), command);

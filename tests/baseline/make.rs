@@ -4,10 +4,10 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use harness::{PORTS, Server, Servers, clock};
+use harness::{PORTS, Server, Servers};
 use serde_json::{Value, json};
 
-use crate::set::{NODES, Open, Set, run, succeeded, today};
+use crate::set::{NODES, Open, Set, prepare, run, succeeded, today};
 use crate::told::common;
 use crate::{READY_WITHIN, backups};
 
@@ -31,13 +31,14 @@ const CALM: Duration = Duration::from_secs(4);
 #[ignore = "not a test: tests/baseline/make runs it"]
 fn write_the_folders_of_a_release() {
     let release = std::env::var("FLOTILLA_RELEASE").expect("FLOTILLA_RELEASE names the release");
+    let previous = std::env::var("FLOTILLA_PREVIOUS_RELEASE").expect("FLOTILLA_PREVIOUS_RELEASE names the one before");
     let [stopped, killed, unfinalized] = ["stopped", "killed", "unfinalized"].map(|kind| Set::new(&release, kind));
     let folder = stopped.archive().with_file_name("");
     std::fs::create_dir(&folder).expect("the release has no folder yet: what is stored is never changed");
 
     store(&stopped, fill(Server::terminate));
     store(&killed, fill(Server::kill));
-    store(&unfinalized, upgrade_without_finalizing());
+    store(&unfinalized, upgrade_without_finalizing(&Set::new(&previous, "stopped")));
 
     let backup = backups::take(&killed);
     let mut tar = Command::new("tar");
@@ -78,9 +79,7 @@ fn forget_epochs(holds: &mut Value) {
 
 /// Fills three nodes and stops them with `end`.
 fn fill(end: fn(&mut Server)) -> Servers {
-    let mut servers = Servers::at(FIRST_PORT, NODES + 1, NODES, &SETTINGS);
-    let ids = servers.ids();
-    clock::turn(&mut servers, &ids, 0);
+    let mut servers = prepare(Servers::at(FIRST_PORT, NODES + 1, NODES, &SETTINGS), 0);
     (1..=3).for_each(|id| servers.start(id));
     let fourth = servers.nodes.pop().expect("the node that comes later");
     servers.ready_within(READY_WITHIN);
@@ -96,12 +95,11 @@ fn fill(end: fn(&mut Server)) -> Servers {
     servers
 }
 
-/// Runs on the folders of the first release, adds to them, and stops in order.
-fn upgrade_without_finalizing() -> Servers {
-    let first = Set::new("8b48b01", "stopped");
+/// Runs on the folders of the previous release, adds to them, and stops in order.
+fn upgrade_without_finalizing(previous: &Set) -> Servers {
     let servers = Servers::at(FIRST_PORT, NODES, NODES, &SETTINGS);
-    let mut open = Open::unpack(servers, &first.archive(), first.day());
-    open.await_same(&first.told()["holds"]);
+    let mut open = Open::unpack(servers, &previous.archive(), previous.day());
+    open.await_same(&previous.told()["holds"]);
 
     open.run("fill.py", &["unfinalized"]);
     for node in &mut open.servers.nodes {

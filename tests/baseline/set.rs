@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use harness::{Servers, clock, repository};
+use harness::{Server, Servers, clock, repository};
 use serde_json::Value;
 
 use crate::told::lacks;
@@ -14,6 +14,8 @@ use crate::{READY_WITHIN, SAME_WITHIN};
 /// Nodes of every set.
 pub const NODES: u16 = 3;
 pub const SETTINGS: &[&str] = &["storage.memtable_bytes=1MiB"];
+/// The `admin.token` of every node.
+pub const TOKEN: &str = "the-token-of-the-nodes-of-a-test";
 /// The most differences that a failure shows.
 const SHOWN: usize = 40;
 
@@ -64,6 +66,11 @@ impl Set {
     pub fn day(&self) -> i64 {
         self.told()["day"].as_i64().expect("each page says its day")
     }
+
+    /// The storage level of the cluster. The first release does not report its level.
+    pub fn level(&self) -> i64 {
+        self.told()["holds"]["cluster"]["features"]["storage.version"]["level"].as_i64().unwrap_or(1)
+    }
 }
 
 impl Open {
@@ -78,11 +85,15 @@ impl Open {
     }
 
     /// Like [`Self::copy_on`], with servers that the caller has prepared.
-    pub fn unpack(mut servers: Servers, archive: &Path, day: i64) -> Self {
+    pub fn unpack(servers: Servers, archive: &Path, day: i64) -> Self {
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(servers.home.path()).output();
         succeeded("tar", &unpacked.expect("tar runs"));
-        let ids = servers.ids();
-        clock::turn(&mut servers, &ids, day - today());
+        Self::start(servers, day)
+    }
+
+    /// Starts servers whose folders are in place.
+    pub fn start(servers: Servers, day: i64) -> Self {
+        let mut servers = prepare(servers, day - today());
         servers.start_all();
         servers.ready_within(READY_WITHIN);
         Self { servers }
@@ -112,6 +123,16 @@ impl Open {
     }
 }
 
+/// Gives the nodes what the programs in `client` need: all ports, the token, and clocks that are `shift` seconds off.
+pub fn prepare(mut servers: Servers, shift: i64) -> Servers {
+    let ids = servers.ids();
+    clock::turn(&mut servers, &ids, shift);
+    for node in &mut servers.nodes {
+        node.environment.insert("FLOTILLA__ADMIN__TOKEN", TOKEN.to_owned());
+    }
+    servers.with_redis().with_nats()
+}
+
 /// Seconds since 1970.
 pub fn today() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970").as_secs() as i64
@@ -121,9 +142,14 @@ pub fn today() -> i64 {
 pub fn run(servers: &Servers, program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.arg("--python").arg(stored().join("client").join(program)).args(arguments);
-    let admin: Vec<String> = servers.nodes.iter().map(|node| node.admin().to_string()).collect();
-    let addresses = [("BOOTSTRAP", servers.bootstrap()), ("AMQP", servers.amqp()), ("ADMIN", admin.join(","))];
-    command.envs(addresses.map(|(name, value)| (format!("FLOTILLA_{name}"), value)));
+    command.envs([
+        ("FLOTILLA_BOOTSTRAP", servers.bootstrap()),
+        ("FLOTILLA_AMQP", servers.amqp()),
+        ("FLOTILLA_ADMIN", servers.addresses(Server::admin)),
+        ("FLOTILLA_REDIS", servers.addresses(Server::redis)),
+        ("FLOTILLA_NATS", servers.addresses(Server::nats)),
+        ("FLOTILLA_TOKEN", TOKEN.to_owned()),
+    ]);
     command.env("CLOCK_SHIFT", &servers.nodes[0].environment["CLOCK_SHIFT"]);
     let output = command.output().expect("tests/clients/run starts");
     succeeded(program, &output);

@@ -60,13 +60,13 @@ impl Servers {
         Self { nodes, proxy: Proxy::start(&proxied), home }
     }
 
-    /// Gives every node a Redis port at its next start. Earlier releases refuse that setting.
+    /// Gives every node a Redis port at its next start.
     #[must_use]
     pub fn with_redis(self) -> Self {
         self.with_listener(REDIS_LISTENER)
     }
 
-    /// Gives every node a NATS port at its next start. Earlier releases refuse that setting.
+    /// Gives every node a NATS port at its next start.
     #[must_use]
     pub fn with_nats(self) -> Self {
         self.with_listener(NATS_LISTENER)
@@ -98,12 +98,17 @@ impl Servers {
 
     /// `host:port,...` of every Kafka listener.
     pub fn bootstrap(&self) -> String {
-        self.nodes.iter().map(|node| node.kafka().to_string()).collect::<Vec<_>>().join(",")
+        self.addresses(Server::kafka)
     }
 
     /// `amqp://host:port` of every AMQP listener, with commas.
     pub fn amqp(&self) -> String {
         self.nodes.iter().map(|node| format!("amqp://{}", node.amqp())).collect::<Vec<_>>().join(",")
+    }
+
+    /// `host:port,...` of one listener of every node, such as [`Server::redis`].
+    pub fn addresses(&self, listener: fn(&Server) -> SocketAddr) -> String {
+        self.nodes.iter().map(|node| listener(node).to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// Why some node is not ready, or None.

@@ -10,15 +10,18 @@ use storage::{Engine, RowKind, ScanLimit, Table};
 
 use crate::support::rocks::open;
 
-const SETS: [&str; 6] =
-    ["8b48b01/stopped", "8b48b01/killed", "76c1351/stopped", "76c1351/killed", "dcd32d8/stopped", "dcd32d8/killed"];
+/// Each release, with the storage level of its stopped and killed folders.
+const RELEASES: [(&str, u8); 4] = [("8b48b01", 1), ("76c1351", 3), ("dcd32d8", 3), ("95145a06", 4)];
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 const VERDICT: u8 = RowKind::Verdict as u8;
+const STREAM_BATCH: u8 = 10;
 /// The expected commands of the controller and the coordinator shards, by variant number. No node proposes the
 /// controller's UpdateNode (2) or its plain placement commands (3, 5, 13); Found (0) is in the snapshot.
 const CONTROLLER: [u8; 9] = [1, 4, 6, 7, 8, 9, 10, 11, 12];
 /// The command of the controller that storage level 2 adds.
 const UPGRADE: u8 = 14;
+/// Secure and SwitchStreams, which storage level 4 adds. Begin (15) is in the snapshot.
+const CONTROLLER_OF_LEVEL_4: [u8; 2] = [16, 17];
 const COORDINATOR: [u8; 15] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14];
 
 /// What the folders of one release hold.
@@ -57,7 +60,9 @@ impl Found {
 #[test]
 fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/baseline");
-    for set in SETS {
+    let sets =
+        RELEASES.map(|(release, level)| ["stopped", "killed"].map(|ending| (format!("{release}/{ending}"), level)));
+    for (set, level) in sets.into_iter().flatten() {
         let copy = tempfile::tempdir().expect("a temporary folder");
         let archive = stored.join(format!("{set}.tar.xz"));
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();
@@ -68,12 +73,18 @@ fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
         let rows: BTreeSet<u8> =
             (RowKind::Identity as u8..=RowKind::Recent as u8).filter(|kind| *kind != VERDICT).collect();
         assert_eq!(found.rows, rows, "rows of {set}");
-        assert_eq!(found.tags, BTreeSet::from([0, 1, 2, 3, 4, 5, 6, 9]), "entries of {set}");
+        let mut tags = BTreeSet::from([0, 1, 2, 3, 4, 5, 6, 9]);
+        let mut controller = CONTROLLER.to_vec();
+        if level >= 4 {
+            tags.insert(STREAM_BATCH);
+            controller.extend(CONTROLLER_OF_LEVEL_4);
+        }
+        assert_eq!(found.tags, tags, "entries of {set}");
         let lacks =
             |has: &BTreeSet<u8>, all: &[u8]| all.iter().copied().filter(|one| !has.contains(one)).collect::<Vec<_>>();
-        assert_eq!(lacks(&found.controller, &CONTROLLER), [0_u8; 0], "commands of the controller in {set}");
+        assert_eq!(lacks(&found.controller, &controller), [0_u8; 0], "commands of the controller in {set}");
         assert_eq!(lacks(&found.coordinator, &COORDINATOR), [0_u8; 0], "commands of coordinators in {set}");
-        assert_eq!(found.controller.contains(&UPGRADE), !set.starts_with("8b48b01"), "Upgrade in {set}");
+        assert_eq!(found.controller.contains(&UPGRADE), level >= 2, "Upgrade in {set}");
         assert!(found.values_apart, "{set} has no value log");
     }
 }

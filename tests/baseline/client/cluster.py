@@ -24,6 +24,8 @@ importlib.import_module("kafka.protocol.consumer")
 BOOTSTRAP = os.environ["FLOTILLA_BOOTSTRAP"]
 ADMIN = os.environ["FLOTILLA_ADMIN"].split(",")
 AMQP = os.environ["FLOTILLA_AMQP"].split(",")
+REDIS = os.environ["FLOTILLA_REDIS"].split(",")
+NATS = os.environ["FLOTILLA_NATS"].split(",")
 
 # How far the nodes' clocks are off: a folder is opened on its day.
 SHIFT_SECONDS = int(os.environ["CLOCK_SHIFT"])
@@ -35,6 +37,7 @@ PASSING = {3, 5, 6, 7, 14, 15, 16, 74, 75, 78}
 # Kafka's kinds of resources that have configs.
 TOPIC, BROKER, CLIENT_METRICS, GROUP = 2, 4, 16, 32
 HEADERS = {"content-type": "application/json", "authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
+OWNER = HEADERS | {"authorization": "Bearer " + os.environ["FLOTILLA_TOKEN"]}
 
 
 def now_ms() -> int:
@@ -175,15 +178,15 @@ def batch(
     return bytes(builder.buffer())
 
 
-def http(method: str, path: str, body: object = None, at: str = "") -> Any:
-    """The JSON that the node `at` gives, or the first one that answers; a refusal is an error."""
+def http(method: str, path: str, body: object = None, at: str = "", headers: dict[str, str] = HEADERS) -> Any:
+    """The JSON or text that the node `at` gives, or the first one that answers; a refusal is an error."""
     data = None if body is None else json.dumps(body).encode()
     for admin in [at] if at else ADMIN:
-        request = urllib.request.Request(f"http://{admin}{path}", data, HEADERS, method=method)
+        request = urllib.request.Request(f"http://{admin}{path}", data, headers, method=method)
         try:
             with urllib.request.urlopen(request, timeout=PATIENCE_SECONDS) as answer:
                 text = answer.read()
-                return json.loads(text) if text else None
+                return json.loads(text) if text and "json" in answer.headers.get_content_type() else text.decode()
         except urllib.error.HTTPError as refusal:
             words = refusal.read().decode()
             if refusal.code == 503:
@@ -192,6 +195,10 @@ def http(method: str, path: str, body: object = None, at: str = "") -> Any:
         except OSError:
             continue
     raise Passing("no node answers")
+
+
+def storage_version() -> dict[str, Any]:
+    return next(row for row in eventually(lambda: http("GET", "/v1/features")) if row["name"] == "storage.version")
 
 
 def amqp(vhost: str = "%2F") -> pika.BlockingConnection:

@@ -3,7 +3,8 @@
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Metadata, amqp, eventually, holds, http
+import level4
+from cluster import Metadata, amqp, eventually, holds, http, storage_version
 from fill_groups import LONGEST_MS, Member, groups, in_shard
 from fill_level3 import IN_LOG, IN_SNAPSHOT, level3
 from fill_queues import await_standing, publish, queue, queues, standing, stream, take
@@ -34,7 +35,7 @@ def commands() -> None:
     moved("changed", 0, [2, 1])
     delete("changed")
     set_features()
-    http("POST", "/v1/features", {"set": {"storage.version": 3}})
+    http("POST", "/v1/features", {"set": {"storage.version": storage_version()["max"]}})
 
 
 def for_ever() -> None:
@@ -58,10 +59,13 @@ def begin() -> None:
     topics()
     queues()
     groups()
+    create("failed", 1)
     level3(IN_SNAPSHOT)
+    level4.fill(IN_SNAPSHOT)
     with ThreadPoolExecutor(16) as threads:
         list(threads.map(lambda _: eventually(set_features), range(COMMANDS)))
     level3(IN_LOG)
+    level4.fill(IN_LOG)
 
 
 def finished(operation: int | None) -> None:
@@ -129,15 +133,15 @@ def last() -> None:
 
 
 def unfinalized() -> None:
-    """On the folders of the first release: what clients add while the cluster stays at storage level 1."""
+    """On the folders of the previous release: what clients add while the cluster stays at its storage level."""
     create("added", 2)
     append("added", 1, batch(some(5, 0, 2, "before the upgrade is final")))
     with eventually(amqp) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
-        stream(channel)
-    levels = {row["name"]: row["level"] for row in http("GET", "/v1/features")}
-    assert levels["storage.version"] == 1, levels
+        stream(channel, "added-stream")
+    version = storage_version()
+    assert version["level"] < version["max"], version
 
 
 if __name__ == "__main__":

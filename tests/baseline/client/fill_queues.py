@@ -158,16 +158,16 @@ def elsewhere(channel: BlockingChannel) -> None:
     connection.close()
 
 
-def stream(channel: BlockingChannel) -> None:
-    """A queue of the type `stream`, which is an ordinary queue in dcd32d8: what was acknowledged stays settled."""
-    queue(channel, "stream", queue_type="stream")
+def stream(channel: BlockingChannel, name: str = "stream") -> None:
+    """A queue of the type `stream`, which is an ordinary queue while streams are off: what was acknowledged stays settled."""
+    queue(channel, name, queue_type="stream")
     for number in range(6):
-        publish(channel, "", "stream", f"event {number}")
-    tags = take(channel, "stream", 3)
+        publish(channel, "", name, f"event {number}")
+    tags = take(channel, name, 3)
     channel.basic_ack(tags[0])
     channel.basic_nack(tags[1], requeue=True)
     channel.basic_ack(tags[2])
-    await_standing("stream", ready=4, unacked=0)
+    await_standing(name, ready=4, unacked=0)
 
 
 def changed() -> None:

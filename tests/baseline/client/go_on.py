@@ -5,9 +5,11 @@ from typing import Any
 
 from kafka.protocol.consumer import HeartbeatRequest
 
-from cluster import Metadata, amqp, ask, batch, coordinator, eventually, good, holds, http
+import level4
+from cluster import Metadata, amqp, ask, batch, coordinator, eventually, good, holds, http, storage_version
 from fill import finished
 from fill_groups import commit, in_shard
+from fill_level3 import IN_LOG, IN_SNAPSHOT
 from fill_queues import await_standing, publish, queue, standing, take
 from fill_topics import append, create, some
 from read import LATEST, end, fetched, groups, listed, producers, reassignments
@@ -79,10 +81,6 @@ def queue_on() -> None:
     connection.close()
 
 
-def storage_version() -> dict[str, Any]:
-    return next(row for row in http("GET", "/v1/features") if row["name"] == "storage.version")
-
-
 def finalize() -> None:
     """Raises the storage level to the highest of this build."""
     http("POST", "/v1/features", {"set": {"storage.version": storage_version()["max"]}})
@@ -132,6 +130,7 @@ def finish() -> None:
 
 
 if __name__ == "__main__":
+    has_level4 = storage_version()["level"] >= 4
     finish()
     queues = {row["topic"] for row in http("GET", "/v1/queues")}
     for name, topic in eventually(Metadata).topics.items():
@@ -144,4 +143,8 @@ if __name__ == "__main__":
     create("new-topic", 1)
     write("new-topic", 0)
     declare_on()
+    if has_level4:
+        level4.go_on(IN_SNAPSHOT)
     finalize()
+    if has_level4:
+        level4.go_on(IN_LOG)

@@ -14,7 +14,8 @@ from kafka.protocol.admin import DescribeConfigsRequest, DescribeProducersReques
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest
 from kafka.record.memory_records import MemoryRecords
 
-from cluster import BOOTSTRAP, BROKER, CLIENT_METRICS, GROUP, TOPIC, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader
+import level4
+from cluster import BOOTSTRAP, BROKER, CLIENT_METRICS, GROUP, TOPIC, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader, storage_version
 from fill_level3 import IN_LOG, IN_SNAPSHOT
 
 # A longer value is told by its hash.
@@ -293,7 +294,8 @@ def cluster() -> dict[str, Any]:
 
 
 def everything() -> dict[str, Any]:
-    return {"cluster": cluster(), "topics": topics(), "groups": groups(), **topology()}
+    found = {"cluster": cluster(), "topics": topics(), "groups": groups(), **topology()}
+    return found | level4.read() if storage_version()["level"] >= 4 else found
 
 
 if __name__ == "__main__":

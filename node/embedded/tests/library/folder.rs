@@ -1,12 +1,17 @@
 //! `open`, and what can be wrong with a folder or its settings.
 
+use std::process::Command;
 use std::time::Duration;
 
-use flotilla::{Error, Flotilla};
+use flotilla::{Error, Flotilla, Message};
 use node::seams::{EngineFactory, Rocks};
 
 use crate::suite;
-use crate::support::{MOMENT, Pool, drain, numbers, soon};
+use crate::support::{MOMENT, Pool, drain, numbers, soon, text};
+
+/// Each release that has a folder of the library in tests/baseline, with the folder's format.
+const RELEASES: [(&str, u32); 1] = [("95145a06", 4)];
+const DECADE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_suite_passes_on_a_folder() {
@@ -50,6 +55,57 @@ async fn a_folder_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
     let again = Flotilla::open(&folder).await.unwrap();
     assert_eq!(again.queue("jobs").await.unwrap().depth().await, Ok(0));
     assert_eq!(again.queue("next").await.unwrap().depth().await, Ok(1));
+}
+
+/// tests/baseline/library.rs has written these folders.
+#[tokio::test]
+async fn folders_of_released_libraries_open_whole_and_keep_their_format() {
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("cargo runs the test");
+    for (release, format) in RELEASES {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = format!("{package}/../../tests/baseline/{release}/library.tar.xz");
+        assert!(Command::new("tar").args(["-xJf", &archive, "-C"]).arg(folder.path()).status().unwrap().success());
+
+        let flotilla = Flotilla::open(&folder).await.unwrap();
+        stored_jobs_go_on(&flotilla).await;
+        stored_mails_go_on(&flotilla).await;
+        flotilla.close().await.unwrap();
+
+        // The program can still go back to that release.
+        let engine = Rocks.open(folder.path(), &node::config::Storage::default()).unwrap();
+        assert_eq!(storage::identity::read(engine.as_ref()).unwrap().unwrap().format, format);
+        drop(engine);
+        assert!(Rocks::wait_closed(folder.path()));
+    }
+}
+
+async fn stored_jobs_go_on(flotilla: &Flotilla) {
+    assert!(matches!(flotilla.queue("jobs").await, Err(Error::Conflict(_))));
+    let backoff = Duration::from_millis(10);
+    let jobs = flotilla.queue("jobs").ordered().backoff(backoff, backoff).await.unwrap();
+    jobs.publish(Message::from("new").with_key("a")).await.unwrap();
+
+    let mut pool = Pool::accepting(jobs.workers(4));
+    for (payload, attempt) in [("retried", 2), ("waiting", 1), ("new", 1)] {
+        let job = pool.next().await;
+        assert_eq!((text(&job).as_str(), job.attempt(), job.key()), (payload, attempt, Some("a")));
+    }
+    assert!(pool.stop().await.is_empty());
+    assert_eq!(drain(&flotilla.queue("jobs.dead").await.unwrap(), &["rejected"]).await, ["rejected"]);
+}
+
+async fn stored_mails_go_on(flotilla: &Flotilla) {
+    let mails = flotilla.queue("mails").capacity(2).dedup(DECADE).await.unwrap();
+    let mut pool = Pool::accepting(mails.workers(1));
+    let mail = pool.next().await;
+    assert_eq!((text(&mail).as_str(), mail.id(), mail.header("language")), ("welcome", Some("ann"), Some("en")));
+
+    // No queue remembers an id for more than a decade.
+    let is_remembered = mail.time().unwrap().elapsed().unwrap_or_default() < DECADE;
+    mails.publish(Message::from("repeated").with_id("ann")).await.unwrap();
+    mails.publish("new").await.unwrap();
+    assert_eq!(text(&pool.next().await), if is_remembered { "new" } else { "repeated" });
+    pool.stop().await;
 }
 
 #[tokio::test]
