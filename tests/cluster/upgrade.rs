@@ -1,77 +1,150 @@
 //! A cluster of the previous release is upgraded node by node under real clients, rolled back, and upgraded in another
-//! order. Then the upgrade is finalized, which closes nothing. The cluster is closed as docs/security.md says, still
-//! under those clients, and the old binary is refused.
+//! order. Then the upgrade is finalized, and the old binary is refused. One cluster is closed and serves all four
+//! protocols. The other is open and stands a storage level lower; it is closed afterwards, as docs/security.md says.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use harness::program::Program;
-use harness::{Server, Servers, binary, http, repository};
+use harness::{Server, Servers, binary, http, redis, repository};
 
-use crate::{alone, rolling, within};
+use crate::{alone, within};
 
 /// The highest storage level of this build, which the previous release cannot read.
-const LEVEL: &str = "4";
+const LEVEL: &str = "5";
+/// The highest storage level of the previous release.
+const PREVIOUS_LEVEL: &str = "4";
+/// Release 0.1.0, with a backup of it and that backup's storage level.
+const EARLIER_COMMIT: &str = "dcd32d890372f93495352a582677eff72a732591";
+const EARLIER_BACKUP: &str = "tests/baseline/dcd32d8/backup.tar.xz";
+const EARLIER_LEVEL: &str = "3";
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(20);
 const SECRET: &str = "cluster.secret=sixteen bytes or more";
+const FINALIZE: [&str; 3] = ["cluster", "features", "finalize"];
 
 #[test]
 #[ignore = "test-all: needs clone"]
-fn nodes_of_two_releases_serve_together_until_the_upgrade_is_final() {
+fn a_closed_cluster_serves_four_protocols_throughout_an_upgrade() {
     let _room = alone();
-    let (old, new) = (previous_release(), binary());
+    let old = previous_release();
+    let mut servers = Servers::new(3, &[SECRET, "secure=true"]).with_redis().with_nats();
+    start_on(&mut servers, &old);
+
+    let node = &servers.nodes[0];
+    let password = as_owner(node, &["user", "add", "app"]).expect("a user");
+    for rule in [
+        "acl allow app all --topic upgrade- --prefix",
+        "acl allow app read --group *",
+        "user grant app --configure ^upgrade- --write ^amq --read ^(upgrade-|amq)",
+    ] {
+        as_owner(node, &rule.split(' ').collect::<Vec<_>>()).expect("a rule");
+    }
+    let mut command = clients_command(&servers);
+    command.env("FLOTILLA_REDIS", servers.addresses(Server::redis));
+    command.env("FLOTILLA_NATS", servers.addresses(Server::nats));
+    let mut clients = begin(command.args(["app", password.trim()]).arg(save_ca(&servers)));
+
+    let assert_closed = |servers: &Servers| assert_closed(servers, password.trim());
+    upgrade_twice(&mut servers, &old, PREVIOUS_LEVEL, &mut clients, assert_closed);
+    within(PATIENCE, || has_level(as_owner(&servers.nodes[0], &FINALIZE)?, LEVEL));
+    old_binary_is_refused(&mut servers, &old, &mut clients);
+    assert_closed(&servers);
+    let report = clients.finish();
+    assert!(["kafka=", "amqp=", "redis=", "nats="].iter().all(|protocol| report.contains(protocol)), "{report}");
+}
+
+#[test]
+#[ignore = "test-all: needs clone"]
+fn an_open_cluster_at_a_lower_level_is_upgraded_and_then_closed() {
+    let _room = alone();
+    let old = previous_release();
     old_sample_configs_are_valid();
     let mut servers = Servers::new(3, &[SECRET]);
-    servers.nodes.iter_mut().for_each(|node| node.binary.clone_from(&old));
-    servers.start_all();
-    servers.ready_within(READY_WITHIN);
-    let mut clients = clients(&servers);
-    let first = clients.line().expect("the clients say that they have begun");
-    assert_eq!(first, "begun");
-    for (order, release) in [([1, 2, 3], &new), ([3, 2, 1], &old), ([3, 1, 2], &new)] {
+    let backup = tempfile::tempdir().expect("a temporary folder");
+    let archive = repository().join(EARLIER_BACKUP);
+    run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path())).expect("the backup is unpacked");
+    run(Command::new(&old).arg("restore").arg(backup.path()).arg(servers.home.path())).expect("the backup is restored");
+    start_on(&mut servers, &old);
+    let mut clients = begin(&mut clients_command(&servers));
+
+    upgrade_twice(&mut servers, &old, EARLIER_LEVEL, &mut clients, |servers| old_scripts_work(servers, &old, "mixed"));
+    let admin = servers.nodes[0].admin().to_string();
+    within(PATIENCE, || has_level(run(Command::new(binary()).args(FINALIZE).args(["--admin", &admin]))?, LEVEL));
+    old_scripts_work(&servers, &old, "finalized");
+    close(&servers, &old, &mut clients);
+    old_binary_is_refused(&mut servers, &old, &mut clients);
+    clients.finish();
+}
+
+/// Upgrades, goes back and upgrades again, all at `level`. Calls `check_mixed` before the last node is exchanged.
+fn upgrade_twice(
+    servers: &mut Servers,
+    old: &Path,
+    level: &str,
+    clients: &mut Program,
+    check_mixed: impl Fn(&Servers),
+) {
+    let new = binary();
+    for (order, release) in [([1, 2, 3], new.as_path()), ([3, 2, 1], old), ([3, 1, 2], new.as_path())] {
         for id in order {
-            if servers.nodes.iter().any(|node| node.binary == old) {
-                assert!(finalize(&servers, &new).is_err(), "a node runs the old release");
-            }
-            exchange(&mut servers, id, release);
+            exchange(servers, id, release);
             assert_eq!(clients.ask("go on"), "served", "after the exchange of node {id}");
+
+            // Only a node of this build asks for the new level.
+            let upgraded = servers.nodes.iter().find(|node| node.binary == new);
+            if let Some(upgraded) = upgraded
+                && servers.nodes.iter().any(|node| node.binary == old)
+            {
+                let refusal = as_owner(upgraded, &FINALIZE).expect_err("a node runs the old release");
+                assert!(refusal.contains(&format!("storage.version cannot be {LEVEL} yet")), "{refusal}");
+            }
+            await_level(servers.node(id), level);
             if (order, id) == ([3, 1, 2], 1) {
-                old_scripts_work(&servers, &old, "mixed");
+                check_mixed(servers);
             }
         }
     }
-    within(PATIENCE, || finalize(&servers, &new));
-    old_scripts_work(&servers, &old, "finalized");
-    close(&servers, &old, &mut clients);
+}
 
+fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Program) {
     // A majority is enough to finalize. Node 2 has just restarted, and upgrades its folder when it gets the command.
-    within(PATIENCE, || has_newest_level(as_owner(servers.node(2), &["cluster", "features", "ls"])?));
-    as_owner(servers.node(1), &["cluster", "can-stop", "2", "--wait"]).expect("node 2 can stop");
+    await_level(servers.node(2), LEVEL);
     let log = servers.node(2).log_bytes();
-    servers.node(2).terminate();
-    servers.node(2).binary.clone_from(&old);
-    servers.start(2);
+    restart_on(servers, 2, old);
     within(PATIENCE, || {
         servers.node(2).ended().ok_or_else(|| format!("the old binary still runs: {}", servers.node(2).said(log)))
     });
     let said = servers.node(2).said(log);
     assert!(said.contains(&format!("the data folder has format {LEVEL}")), "{said}");
+
     servers.node(2).kill();
-    exchange(&mut servers, 2, &new);
-    assert_eq!(clients.ask("go on"), "served", "after a restart in the closed cluster");
-    clients.finish();
+    exchange(servers, 2, &binary());
+    assert_eq!(clients.ask("go on"), "served", "after a restart in the finalized cluster");
+}
+
+/// Every node refuses plain text, a client without a login, and what no rule allows the user `app`.
+fn assert_closed(servers: &Servers, password: &str) {
+    let ca = save_ca(servers);
+    for node in &servers.nodes {
+        assert_eq!(http::ask(node.admin(), "/v1/nodes").0, 403);
+        let commands = format!("XLEN other; AUTH app {password}; XLEN other");
+        let replies = redis::send(redis::cli(node.redis()).args(["--tls", "--cacert"]).arg(&ca), &commands);
+        assert!(replies.contains("NOAUTH") && replies.contains("NOPERM"), "node {}: {replies}", node.id);
+    }
 }
 
 fn old_sample_configs_are_valid() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    for name in ["node1.toml", "node4.toml", "single.toml"] {
-        let mut git = Command::new("git");
-        let text = run(git.current_dir(repository()).arg("show").arg(format!("dcd32d8:deploy/config/{name}")));
-        let path = folder.path().join(name);
-        std::fs::write(&path, text.expect("the release has this file")).expect("a file");
-        run(Command::new(binary()).args(["check", "config"]).arg(path)).expect("the config is valid");
+    for commit in [old_binary(&["--fetch", EARLIER_COMMIT]), old_binary(&["--fetch"])] {
+        for name in ["node1.toml", "node4.toml", "single.toml"] {
+            let mut git = Command::new("git");
+            let text = run(git.current_dir(repository()).arg("show").arg(format!("{commit}:deploy/config/{name}")));
+            let path = folder.path().join(name);
+            std::fs::write(&path, text.expect("the release has this file")).expect("a file");
+            run(Command::new(binary()).args(["check", "config"]).arg(path)).expect("the config is valid");
+        }
     }
 }
 
@@ -102,8 +175,7 @@ fn close(servers: &Servers, old: &Path, clients: &mut Program) {
     let node = &servers.nodes[0];
     let password = as_owner(node, &["user", "add", "app"]).expect("a user");
     as_owner(node, &["tls", "init"]).expect("a CA");
-    let ca = servers.home.path().join("ca.pem");
-    std::fs::write(&ca, as_owner(node, &["tls", "ca"]).expect("its certificate")).expect("a file");
+    let ca = save_ca(servers);
     old_scripts_work(servers, old, "with-a-user");
 
     for switch in ["tls", "login"] {
@@ -120,9 +192,19 @@ fn close(servers: &Servers, old: &Path, clients: &mut Program) {
     assert_eq!(clients.ask("go on"), "served", "in the closed cluster");
 }
 
-/// Runs a command with the token of `node`.
+/// Returns the path of a file with the certificate of the cluster's CA.
+fn save_ca(servers: &Servers) -> PathBuf {
+    let path = servers.home.path().join("ca.pem");
+    // Running clients read the file whenever they connect.
+    if !path.exists() {
+        std::fs::write(&path, as_owner(&servers.nodes[0], &["tls", "ca"]).expect("a certificate")).expect("a file");
+    }
+    path
+}
+
+/// Runs a command with the binary and the token of `node`.
 fn as_owner(node: &Server, words: &[&str]) -> Result<String, String> {
-    run(Command::new(binary()).args(words).arg("--token-file").arg(node.data.join("admin.token")))
+    run(Command::new(&node.binary).args(words).arg("--token-file").arg(node.data.join("admin.token")))
 }
 
 /// Returns the standard output of a command that succeeds, and all output of one that fails.
@@ -132,42 +214,59 @@ fn run(command: &mut Command) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stdout) + &text(&output.stderr)) }
 }
 
-/// Built once per machine from its commit; FLOTILLA_OLD names the binary of another release.
+/// Built once per machine from its commit; FLOTILLA_OLD names another build of that release.
 fn previous_release() -> PathBuf {
-    if let Some(path) = std::env::var_os("FLOTILLA_OLD") {
-        return PathBuf::from(path);
-    }
-    let path = run(&mut Command::new(repository().join("deploy/old-binary")));
-    PathBuf::from(path.unwrap_or_else(|why| panic!("{why}")).trim())
+    PathBuf::from(std::env::var("FLOTILLA_OLD").unwrap_or_else(|_| old_binary(&[])))
 }
 
-/// confluent-kafka and pika, which produce and consume until their stdin closes, then report the result.
-fn clients(servers: &Servers) -> Program {
+fn old_binary(arguments: &[&str]) -> String {
+    let printed = run(Command::new(repository().join("deploy/old-binary")).args(arguments));
+    printed.unwrap_or_else(|why| panic!("{why}")).trim().to_owned()
+}
+
+/// Clients that produce and consume until their stdin closes, then report the result.
+fn clients_command(servers: &Servers) -> Command {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.arg("--python").arg(repository().join("tests/clients/python/upgrade.py"));
-    Program::start(command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", servers.amqp()))
+    command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", servers.amqp());
+    command
 }
 
-fn exchange(servers: &mut Servers, id: u32, release: &Path) {
+fn begin(command: &mut Command) -> Program {
+    let mut clients = Program::start(command);
+    assert_eq!(clients.line().as_deref(), Some("begun"));
+    clients
+}
+
+fn start_on(servers: &mut Servers, release: &Path) {
+    servers.nodes.iter_mut().for_each(|node| node.binary = release.to_path_buf());
+    servers.start_all();
+    servers.ready_within(READY_WITHIN);
+}
+
+fn restart_on(servers: &mut Servers, id: u32, release: &Path) {
     if servers.node(id).is_running() {
-        rolling::await_safe(servers, id);
+        // The backup has topics with a single replica, which the clients do not use.
+        let can_stop = ["cluster", "can-stop", &id.to_string(), "--wait", "--timeout=20s", "--ignore-unavoidable"];
+        as_owner(&servers.nodes[0], &can_stop).expect("the node can stop");
         servers.node(id).terminate();
     }
     servers.node(id).binary = release.to_path_buf();
     servers.start(id);
+}
+
+fn exchange(servers: &mut Servers, id: u32, release: &Path) {
+    restart_on(servers, id, release);
     servers.ready_within(READY_WITHIN);
 }
 
-fn finalize(servers: &Servers, program: &Path) -> Result<(), String> {
-    // Any node accepts the command, but a node of the old release would not know the level.
-    let node = servers.nodes.iter().find(|node| node.binary == program).unwrap_or(&servers.nodes[0]);
-    let admin = format!("http://{}", node.admin());
-    has_newest_level(run(Command::new(program).args(["cluster", "features", "finalize", "--admin", &admin]))?)
+fn await_level(node: &Server, level: &str) {
+    within(PATIENCE, || has_level(as_owner(node, &["cluster", "features", "ls"])?, level));
 }
 
-/// Returns the output of `cluster features` as the error unless it shows the newest level.
-fn has_newest_level(words: String) -> Result<(), String> {
+/// Returns the output of `cluster features` as the error unless it shows the storage level `wanted`.
+fn has_level(words: String, wanted: &str) -> Result<(), String> {
     let level = words.lines().find(|line| line.starts_with("storage.version "));
     let level = level.and_then(|line| line.split_whitespace().nth(1));
-    if level == Some(LEVEL) { Ok(()) } else { Err(words) }
+    if level == Some(wanted) { Ok(()) } else { Err(words) }
 }

@@ -136,8 +136,6 @@ def upgrade() -> None:
     run("dpkg-deb", "--raw-extract", deb, old)
     shutil.copy(run(DEPLOY / "old-binary"), old / "usr/bin/flotilla")
     run("sed", "-i", "s/^Version: .*/Version: 0.0.1/", old / "DEBIAN/control")
-    # The previous release refuses a setting that it does not know.
-    run("sed", "-i", "/^cluster.three_replicas_for_two/d", *(old / "usr/share/flotilla").glob("node?.toml"))
     run("dpkg-deb", "-Znone", "--build", old, deb.parent / "old.deb")
     machines = cluster("dpkg --install old.deb")
     with load([machine.address for machine in machines]):

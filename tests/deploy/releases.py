@@ -12,7 +12,8 @@ import yaml
 from common import DEPLOY, REPOSITORY, WORK, isolate, run, succeeds, until
 
 CHART = DEPLOY / "helm/flotilla"
-OLD_COMMIT = "dcd32d8"
+# Release 0.1.0, whose chart does not set `admin.hosts`.
+OLD_COMMIT = "dcd32d890372f93495352a582677eff72a732591"
 CLASS = {
     "apiVersion": "storage.k8s.io/v1",
     "kind": "StorageClass",
@@ -23,8 +24,7 @@ CLASS = {
 
 
 def old_chart() -> Path:
-    if not succeeds("git", "cat-file", "-e", OLD_COMMIT, cwd=REPOSITORY):
-        run(DEPLOY / "old-binary")  # Fetches the commit.
+    run(DEPLOY / "old-binary", "--fetch", OLD_COMMIT)
     run("git", "archive", f"--output={WORK}/old.tgz", f"{OLD_COMMIT}:deploy/helm", cwd=REPOSITORY)
     return WORK / "old.tgz"
 

@@ -1,22 +1,28 @@
-"""Clients beside a rolling upgrade: `upgrade.py`, with FLOTILLA_BOOTSTRAP and FLOTILLA_AMQP.
+"""Clients beside a rolling upgrade: `upgrade.py [USER PASSWORD CA_FILE]`, with FLOTILLA_BOOTSTRAP and FLOTILLA_AMQP.
+FLOTILLA_REDIS and FLOTILLA_NATS add those protocols, which keep the login of the arguments.
 
-A producer and a group's consumer of confluent-kafka, which find their way by themselves, and a publisher and a consumer of pika, which
-connect anew as its users write it. All go on until standard input ends. Then everything that was acknowledged must have been read.
-A line on standard input is answered with `served` once both writers have got further. The line `log in USER PASSWORD CA_FILE`
-first makes all four connect anew, with TLS and that login.
+Each protocol has a writer and a consumer. confluent-kafka and nats.py find their way by themselves; pika and redis-py connect
+anew as their users write it. All go on until standard input ends. Then everything that was acknowledged must have been read.
+A line on standard input is answered with `served` once all writers and consumers have got further. The line
+`log in USER PASSWORD CA_FILE` first makes the clients of Kafka and AMQP connect anew, with TLS and that login.
 """
 
+import asyncio
 import itertools
 import os
 import ssl
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 from urllib.parse import urlparse
 
+import nats
 import pika
+import redis
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -25,6 +31,7 @@ NODES = [urlparse(address) for address in os.environ["FLOTILLA_AMQP"].split(",")
 NAME = f"upgrade-{os.getpid()}"
 QUEUE = f"{NAME}-queue"
 PERIOD_S = 0.01
+STREAM_PERIOD_S = 0.05
 STEP = 12
 PATIENCE_S = 60
 
@@ -40,7 +47,7 @@ class Logins:
     """The login that the clients should use, and the one that each client's thread has taken."""
 
     def __init__(self) -> None:
-        self.wanted: Login | None = None
+        self.wanted = Login(*sys.argv[1:]) if sys.argv[1:] else None
         self.taken: dict[int, Login | None] = {}
 
     def take(self) -> Login | None:
@@ -59,9 +66,9 @@ errors: list[str] = []
 logins = Logins()
 
 
-def kafka_settings() -> dict[str, str | int]:
+def kafka_settings(login: Login | None) -> dict[str, str | int]:
     settings: dict[str, str | int] = {"bootstrap.servers": BOOTSTRAP, "log_level": 2}
-    if login := logins.take():
+    if login:
         settings |= {"security.protocol": "SASL_SSL", "ssl.ca.location": login.ca, "sasl.mechanism": "SCRAM-SHA-256"}
         settings |= {"sasl.username": login.user, "sasl.password": login.password}
     return settings
@@ -73,11 +80,11 @@ class Kafka:
     def __init__(self) -> None:
         self.acknowledged: set[int] = set()
         self.read: set[int] = set()
-        admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+        admin = AdminClient(kafka_settings(logins.wanted))
         new = NewTopic(NAME, num_partitions=6, replication_factor=3)
         admin.create_topics([new], operation_timeout=15)[NAME].result(20)
 
-    def produce(self) -> None:
+    def publish(self) -> None:
         def told(number: int):
             def tell(error, _message) -> None:
                 errors.append(f"kafka: record {number}: {error}") if error else self.acknowledged.add(number)
@@ -86,7 +93,7 @@ class Kafka:
 
         numbers = itertools.count()
         while not ended.is_set():
-            producer = Producer(kafka_settings() | {"enable.idempotence": True})
+            producer = Producer(kafka_settings(logins.take()) | {"enable.idempotence": True})
             while not ended.is_set() and not logins.is_outdated():
                 number = next(numbers)
                 producer.produce(NAME, value=str(number).encode(), on_delivery=told(number))
@@ -96,7 +103,7 @@ class Kafka:
 
     def consume(self, done: threading.Event) -> None:
         while not done.is_set():
-            consumer = Consumer(kafka_settings() | {"group.id": NAME, "auto.offset.reset": "earliest"})
+            consumer = Consumer(kafka_settings(logins.take()) | {"group.id": NAME, "auto.offset.reset": "earliest"})
             consumer.subscribe([NAME])
             while not done.is_set() and not logins.is_outdated():
                 for message in consumer.consume(100, timeout=0.1):
@@ -169,6 +176,103 @@ class Amqp:
                 time.sleep(0.1)
 
 
+class Redis:
+    """What was added to a stream, and what its group has read."""
+
+    def __init__(self, addresses: list[str], login: Login) -> None:
+        self.acknowledged: set[int] = set()
+        self.read: set[int] = set()
+        self.key = f"{NAME}-redis"
+        options = {"username": login.user, "password": login.password, "ssl_ca_certs": login.ca, "socket_timeout": PATIENCE_S}
+        self.nodes = itertools.cycle([redis.Redis.from_url(f"rediss://{node}", protocol=2, **options) for node in addresses])
+        self.call(lambda node: node.xgroup_create(self.key, "workers", "0", mkstream=True))
+
+    def call(self, command: Callable[[redis.Redis], Any]) -> Any:
+        """Sends each command to the next node that runs, so that nodes of both releases serve the stream."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return command(next(self.nodes))
+            except (redis.ConnectionError, redis.exceptions.TryAgainError) as error:
+                if isinstance(error, redis.AuthenticationError) or time.monotonic() > deadline:
+                    raise
+                time.sleep(PERIOD_S)
+
+    def publish(self) -> None:
+        while not ended.wait(STREAM_PERIOD_S):
+            number = len(self.acknowledged)
+            self.call(lambda node: node.xadd(self.key, {"number": number}))
+            self.acknowledged.add(number)
+
+    def consume(self, done: threading.Event) -> None:
+        while not done.wait(STREAM_PERIOD_S):
+            # Entries whose response was lost with a connection are pending, and `0` reads those.
+            for start in (">", "0"):
+                response = self.call(lambda node: node.xreadgroup("workers", "one", {self.key: start}, count=100, block=100))
+                if entries := dict(response[0][1] if response else []):
+                    self.read.update(int(fields[b"number"]) for fields in entries.values())
+                    self.call(lambda node: node.xack(self.key, "workers", *entries))
+
+
+class Nats:
+    """What JetStream has acknowledged of a stream, and what its durable consumer has read."""
+
+    # What a request meets while its node stops.
+    UNANSWERED = (asyncio.TimeoutError, nats.js.errors.NoStreamResponseError, nats.js.errors.ServiceUnavailableError)
+
+    def __init__(self, addresses: list[str], login: Login) -> None:
+        self.acknowledged: set[int] = set()
+        self.read: set[int] = set()
+        self.stream = f"{NAME}-nats"
+        self.urls = [f"tls://{node}" for node in addresses]
+        self.login = login
+        self.run(self.create)
+
+    def run(self, work: Callable[[nats.js.JetStreamContext], Awaitable[None]]) -> None:
+        async def note(error: Exception) -> None:
+            if "violation" in str(error).lower():
+                errors.append(f"nats: {error}")
+
+        async def connected() -> None:
+            login = self.login
+            options = {"user": login.user, "password": login.password, "tls": ssl.create_default_context(cafile=login.ca)}
+            options |= {"reconnect_time_wait": 0.1, "max_reconnect_attempts": -1, "error_cb": note}
+            async with await nats.connect(self.urls, **options) as client:
+                await work(client.jetstream(timeout=PATIENCE_S))
+
+        asyncio.run(connected())
+
+    async def create(self, jetstream: nats.js.JetStreamContext) -> None:
+        await jetstream.add_stream(name=self.stream, subjects=[self.stream])
+        await jetstream.add_consumer(self.stream, durable_name="workers", ack_wait=3)
+
+    def publish(self) -> None:
+        async def work(jetstream: nats.js.JetStreamContext) -> None:
+            while not ended.is_set():
+                number = len(self.acknowledged)
+                with suppress(*self.UNANSWERED):
+                    stored = await jetstream.publish(self.stream, b"%d" % number, 2, headers={"Nats-Msg-Id": str(number)})
+                    assert stored.seq == number + 1, f"nats: message {number} has the sequence {stored.seq}"
+                    self.acknowledged.add(number)
+                await asyncio.sleep(STREAM_PERIOD_S)
+
+        self.run(work)
+
+    def consume(self, done: threading.Event) -> None:
+        async def work(jetstream: nats.js.JetStreamContext) -> None:
+            pulls = await jetstream.pull_subscribe_bind("workers", self.stream)
+            while not done.is_set():
+                with suppress(*self.UNANSWERED):
+                    for message in await pulls.fetch(STEP, timeout=1):
+                        self.read.add(int(message.data))
+                        await message.ack()
+
+        self.run(work)
+
+
+Client = Kafka | Amqp | Redis | Nats
+
+
 def guarded(work, *arguments) -> threading.Thread:
     def run() -> None:
         try:
@@ -181,11 +285,11 @@ def guarded(work, *arguments) -> threading.Thread:
     return thread
 
 
-def are_served(clients: Iterable[Kafka | Amqp]) -> bool:
-    """Waits until each client has the wanted login, and `STEP` more acknowledgements."""
-    goals = [(client, len(client.acknowledged) + STEP) for client in clients]
+def are_served(clients: Collection[Client]) -> bool:
+    """Waits until each client has the wanted login, and `STEP` more messages are acknowledged and read."""
+    goals = [(numbers, len(numbers) + STEP) for client in clients for numbers in (client.acknowledged, client.read)]
     deadline = time.monotonic() + PATIENCE_S
-    while not logins.are_current() or any(len(client.acknowledged) < goal for client, goal in goals):
+    while not logins.are_current() or any(len(numbers) < goal for numbers, goal in goals):
         if time.monotonic() > deadline:
             return False
         time.sleep(0.05)
@@ -193,9 +297,12 @@ def are_served(clients: Iterable[Kafka | Amqp]) -> bool:
 
 
 def main() -> int:
-    clients = {"kafka": Kafka(), "amqp": Amqp()}
+    clients: dict[str, Client] = {"kafka": Kafka(), "amqp": Amqp()}
+    for name, protocol in (("redis", Redis), ("nats", Nats)):
+        if addresses := os.environ.get(f"FLOTILLA_{name.upper()}"):
+            clients[name] = protocol(addresses.split(","), Login(*sys.argv[1:]))
     done = threading.Event()
-    writers = [guarded(client.produce if name == "kafka" else client.publish) for name, client in clients.items()]
+    writers = [guarded(client.publish) for client in clients.values()]
     readers = [guarded(client.consume, done) for client in clients.values()]
     deadline = time.monotonic() + PATIENCE_S
     while not all(client.read for client in clients.values()) and time.monotonic() < deadline:
@@ -204,7 +311,7 @@ def main() -> int:
     for line in sys.stdin:
         if line.startswith("log in "):
             logins.wanted = Login(*line.rstrip("\n").split(" ", 4)[2:])
-        print("served" if are_served(clients.values()) else "stuck", flush=True)
+        print("served" if are_served(clients.values()) else f"stuck {errors[:5]}", flush=True)
     ended.set()
     for writer in writers:
         writer.join(PATIENCE_S)
