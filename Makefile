@@ -64,7 +64,7 @@ unit: bootstrap
 	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
-# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 12 seeds.
+# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 14 seeds.
 # test-rest: the client matrix, the browser, the previous release, slow scenarios, more seeds. test-all: both.
 test test-rest test-all: bootstrap
 	@deploy/bootstrap test

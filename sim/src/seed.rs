@@ -67,8 +67,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         schedule.write(path)?;
         return Ok(ExitCode::SUCCESS);
     }
-    if std::env::var_os("RUST_LOG").is_some() {
-        let filter = tracing_subscriber::EnvFilter::from_default_env();
+    if let Ok(text) = std::env::var("RUST_LOG") {
+        let directives: Vec<_> = text.split(',').map(node_core::config::log_targets::internal).collect();
+        let filter = tracing_subscriber::EnvFilter::new(directives.join(","));
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
         log.with_ansi(false).without_time().init();
     }

@@ -1,5 +1,5 @@
 //! The interface of a disk: ordered tables, atomic batches and a sync.
-//! Each method states its invariants; `tests/conformance.rs` checks them for RocksDB and the simulated disk.
+//! Each method states its invariants; `tests/contract/conformance.rs` checks them for RocksDB and the simulated disk.
 //! An engine never decides the order of writes or when to sync: the committer does.
 
 use std::future::Future;

@@ -61,8 +61,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("admin", &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("client", &[]),
-    ("bench", &["client", "cluster"]),
-    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues"]),
+    ("bench", &["client", "cli", "cluster", "admin"]),
+    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "admin"]),
 ];
 
 /// A dependency, and the only places that may name it.
@@ -116,9 +116,16 @@ pub fn rooms(tree: &Tree) -> Vec<String> {
 }
 
 fn imports(source: &Source, line: &str, room: &str) -> bool {
-    let home = if ROOMS_OF_CLI.contains(&room) { "node/cli/" } else { "node/core/" };
-    let root = if source.path.starts_with(home) { "crate" } else { "node_core" };
-    line.contains(&format!("{root}::{room}::")) || line.contains(&format!("{root}::{room};"))
+    let is_in_cli = source.path.starts_with("node/cli/");
+    let path = match room {
+        "cli" => return is_in_cli && line.replace("crate::client", "").contains("crate::"),
+        "admin" => "node_admin".to_owned(),
+        _ if source.path.starts_with("node/core/") || (is_in_cli && ROOMS_OF_CLI.contains(&room)) => {
+            format!("crate::{room}")
+        }
+        _ => format!("node_core::{room}"),
+    };
+    line.contains(&format!("{path}::")) || line.contains(&format!("{path};"))
 }
 
 pub fn owners(tree: &Tree) -> Vec<String> {

@@ -5,7 +5,7 @@ pub mod compare;
 pub mod keys;
 pub mod load;
 pub mod log_filter;
-pub(crate) mod log_targets;
+pub mod log_targets;
 mod secret;
 mod security;
 pub mod settings;

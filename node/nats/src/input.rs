@@ -237,7 +237,7 @@ impl<'a> Input<'a> {
             Err(_) => return Err(violation()),
         };
         self.is_congested |= published.heard.is_congested;
-        if !published.heard.by_anybody
+        if !published.heard.has_receivers
             && let Ok(Some(inbox)) = inbox()
         {
             client.no_responders(&inbox, subject);

@@ -34,7 +34,7 @@ pub(super) enum Route<'a> {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RouteResult {
-    pub by_anybody: bool,
+    pub has_receivers: bool,
     /// The link to another node is behind, so the publisher should pause.
     pub is_congested: bool,
 }
@@ -60,7 +60,7 @@ impl Subjects {
         let mut nodes: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
         let mut groups: BTreeMap<&str, Vec<&Members>> = BTreeMap::new();
         state.table.each(envelope.vhost, envelope.to, |audience| {
-            audience.subscribers.locals.values().for_each(|local| heard.by_anybody |= give(local));
+            audience.subscribers.locals.values().for_each(|local| heard.has_receivers |= give(local));
             audience
                 .subscribers
                 .nodes
@@ -75,7 +75,7 @@ impl Subjects {
                 continue;
             }
             match choose(&members, envelope.way, give) {
-                Some(Member::Local(_)) => heard.by_anybody = true,
+                Some(Member::Local(_)) => heard.has_receivers = true,
                 Some(Member::At(node)) => nodes.entry(node).or_default().push(name),
                 None => {}
             }
@@ -83,7 +83,7 @@ impl Subjects {
 
         for (node, groups) in nodes {
             let Some(link) = state.links.get(&node) else { continue };
-            heard.by_anybody = true;
+            heard.has_receivers = true;
             heard.is_congested |= self.forward(link, &envelope, &groups.join(" "));
         }
         heard

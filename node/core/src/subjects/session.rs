@@ -220,7 +220,7 @@ impl SubjectSession {
     /// subscription `through`. Returns whether anybody has got it.
     pub fn send(&self, inbox: &ReplyInbox, message: Message<'_>, through: Option<u64>) -> bool {
         let way = through.map_or(Route::ToAll, Route::Prefer);
-        self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).by_anybody
+        self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).has_receivers
     }
 
     /// Shows a request to the node also to its subject's subscribers, if the client may publish to them.
@@ -256,7 +256,7 @@ impl SubjectSession {
         self.subjects.metrics.traffic.subjects.published.inc();
         let way = if echoes { Route::ToAll } else { Route::NoEcho(self.id) };
         let mut heard = self.subjects.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
-        heard.by_anybody |= stream.is_some() || !queues.is_empty();
+        heard.has_receivers |= stream.is_some() || !queues.is_empty();
         Ok(PublishTargets { heard, stream, copies: self.copy_to(queues, message) })
     }
 

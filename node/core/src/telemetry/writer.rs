@@ -26,7 +26,12 @@ impl MakeWriter<'_> for LogWriter {
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let shown = String::from_utf8_lossy(line).replace(&self.target, &log_targets::public(&self.target));
+        // The target is a field of a JSON line, and precedes the message in a line for people.
+        let field = if line.starts_with(b"{") { r#""target":""# } else { "" };
+        let internal = format!("{field}{}", self.target);
+        let public = format!("{field}{}", log_targets::public(&self.target));
+
+        let shown = String::from_utf8_lossy(line).replacen(&internal, &public, 1);
         io::stderr().write_all(shown.as_bytes())?;
         Ok(line.len())
     }
