@@ -9,6 +9,7 @@ from fill_groups import LONGEST_MS, Member, groups, in_shard
 from fill_level3 import IN_LOG, IN_SNAPSHOT, level3
 from fill_queues import await_standing, publish, queue, queues, standing, stream, take
 from fill_topics import add_partitions, alter, append, batch, create, delete, move, moved, new_producer, replace_configs, some, topics
+from read import reassignments
 
 # More than the entries after which the controller takes a snapshot, and those that it keeps behind it.
 COMMANDS = 2_200
@@ -105,6 +106,7 @@ def pause() -> None:
     set_settings(leader_replication_throttled_rate=TRICKLE)
     move("learning", 0, [1, 3])
     operation = http("POST", "/v1/topics/parked/partitions/0/replicas", {"nodes": [3]})["operation"]
+    eventually(lambda: holds("parked/0" in reassignments(), "the move has not begun"))
     http("POST", f"/v1/operations/{operation}/pause", {})
 
     connection = eventually(amqp)
