@@ -14,7 +14,7 @@ import ssl
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -285,15 +285,22 @@ def guarded(work, *arguments) -> threading.Thread:
     return thread
 
 
-def are_served(clients: Collection[Client]) -> bool:
-    """Waits until each client has the wanted login, and `STEP` more messages are acknowledged and read."""
-    goals = [(numbers, len(numbers) + STEP) for client in clients for numbers in (client.acknowledged, client.read)]
+def stalled(clients: dict[str, Client]) -> list[str]:
+    """Waits until each client has the wanted login, and `STEP` more messages are acknowledged and read.
+
+    Returns what is still behind after `PATIENCE_S`.
+    """
+    numbers = {f"{name} writer": client.acknowledged for name, client in clients.items()}
+    numbers |= {f"{name} consumer": client.read for name, client in clients.items()}
+    goals = {name: len(seen) + STEP for name, seen in numbers.items()}
     deadline = time.monotonic() + PATIENCE_S
-    while not logins.are_current() or any(len(numbers) < goal for numbers, goal in goals):
-        if time.monotonic() > deadline:
-            return False
+    while True:
+        behind = [name for name, goal in goals.items() if len(numbers[name]) < goal]
+        if not logins.are_current():
+            behind.append("logins")
+        if not behind or time.monotonic() > deadline:
+            return behind
         time.sleep(0.05)
-    return True
 
 
 def main() -> int:
@@ -311,7 +318,8 @@ def main() -> int:
     for line in sys.stdin:
         if line.startswith("log in "):
             logins.wanted = Login(*line.rstrip("\n").split(" ", 4)[2:])
-        print("served" if are_served(clients.values()) else f"stuck {errors[:5]}", flush=True)
+        behind = stalled(clients)
+        print(f"stuck {behind} {errors[:5]}" if behind else "served", flush=True)
     ended.set()
     for writer in writers:
         writer.join(PATIENCE_S)
