@@ -117,6 +117,11 @@ impl QueueHandle {
         Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
     }
 
+    /// Whether commands wait for the loop.
+    pub fn has_commands(&self) -> bool {
+        self.commands.capacity() < COMMANDS_MAX
+    }
+
     pub async fn view(&self, from: i64, count: usize) -> Option<QueueCursorView> {
         let (responder, view) = oneshot::channel();
         self.commands.try_send(Command::View { from, count, responder }).ok()?;

@@ -71,6 +71,8 @@ pub(in crate::cursors) struct Leader {
     /// This node leads in `term` and knows all committed entries.
     leads: bool,
     deliveries: Deliveries,
+    /// The end of the log when messages were last delivered.
+    seen_end: i64,
     timers: Timers,
     discovery: ConsumerDiscovery,
     pending: PendingCommit,
@@ -102,6 +104,7 @@ impl Leader {
             term: 0,
             leads: false,
             deliveries: Deliveries::new(0, &Arguments::default()),
+            seen_end: 0,
             timers: Timers::new(),
             discovery: ConsumerDiscovery::over(),
             pending: PendingCommit::default(),
@@ -190,14 +193,18 @@ impl Leader {
             self.check_discovery();
             self.check_gateways();
             self.measure();
-            let is_offered = self.keep_rules(now);
+            let commands_first = !self.has_waiting_get();
+            let is_offered = self.keep_rules(now, commands_first);
             self.look_ahead(now);
             self.end_if_unused();
             self.push();
             self.send_letters();
             self.forget_sources();
             self.show();
-            self.answer_questions(now, is_offered);
+            // A count must not include what the next turn ends.
+            if is_offered || !self.handle.of_queue.has_commands() {
+                self.answer_questions(now, is_offered);
+            }
         }
         self.propose();
     }

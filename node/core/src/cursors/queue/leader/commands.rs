@@ -41,7 +41,7 @@ impl Leader {
         }
         // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
         if matches!(command, Command::Get { .. } | Command::Purge(_)) {
-            self.keep_rules(now);
+            self.keep_rules(now, false);
         }
 
         match command {

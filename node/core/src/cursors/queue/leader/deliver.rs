@@ -13,7 +13,8 @@ const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Leader {
     /// Returns whether consumers have taken all that they can, so that the ready messages are those that wait.
-    pub(super) fn keep_rules(&mut self, now: Now) -> bool {
+    /// With `commands_first`, new messages wait for the commands that are queued.
+    pub(super) fn keep_rules(&mut self, now: Now, commands_first: bool) -> bool {
         // Held messages neither expire nor count towards the length, so they must be known first.
         if self.holds_back() {
             return false;
@@ -24,6 +25,14 @@ impl Leader {
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
         let is_offered = handle.cursor(|cursor| {
+            // An acknowledgement or a cancel that was sent before a publish counts for that message, even if the
+            // commit overtakes this loop. No message is applied while the cursor is locked, so the check misses none.
+            let end = cursor.state().next;
+            if commands_first && end > self.seen_end && handle.of_queue.has_commands() {
+                return false;
+            }
+            self.seen_end = end;
+
             // A message that came after the turn began would not look expired by the turn's time.
             let now = self.now();
             let is_offered = !self.gives_back() && self.deliveries.deliver(cursor, now, deadline);
