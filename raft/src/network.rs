@@ -131,14 +131,14 @@ impl Peer {
         let round = reads.round();
         let sent = self.send(self.appends, RPCTypes::AppendEntries, APPEND_DEADLINE, Call::Append(head), body);
         async move {
-            let answer = sent.await;
-            if matches!(answer, Ok(Answer::Appended | Answer::Conflict)) {
+            let answer = match sent.await {
+                Err(_) if planted::is(Bug::CommitWithoutQuorum) => Answer::Appended,
+                answer => answer?,
+            };
+            if matches!(answer, Answer::Appended | Answer::Conflict) {
                 reads.note_accepted(follower, round);
             }
-            match answer {
-                Err(_) if planted::is(Bug::CommitWithoutQuorum) => Ok(Ok(last)),
-                answer => append_result(answer?, previous, last),
-            }
+            append_result(answer, previous, last)
         }
     }
 

@@ -464,7 +464,7 @@ impl Probe {
 }
 
 /// A hash of what all replicas must share at an applied index, even those restored from a checkpoint: the log's digest
-/// and counters, the producers, the cursors and the dead-letter inbox.
+/// and counters, the leader epochs, the producers, the cursors and the dead-letter inbox.
 fn fingerprint(machine: &PartitionMachine) -> u64 {
     let state = machine.state();
     let mix = |sum: u64, word: u64| (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
@@ -478,10 +478,11 @@ fn fingerprint(machine: &PartitionMachine) -> u64 {
         [u64::from(cursor)].into_iter().chain(numbers).chain(state.dead)
     });
     let letters = machine.inbox().sources().map(|(_, last)| last);
+    let epochs = machine.epochs().flat_map(|epoch| [epoch.term, epoch.start_offset as u64]);
     let clean = machine.clean();
     let counters =
         [state.digest, state.next_offset as u64, state.dead_batches, state.log_bytes, clean.end as u64, clean.moves];
-    counters.into_iter().chain(producers).chain(cursors).chain(letters).fold(0, mix)
+    counters.into_iter().chain(epochs).chain(producers).chain(cursors).chain(letters).fold(0, mix)
 }
 
 /// Checks that no append is still in flight at the end of the run.

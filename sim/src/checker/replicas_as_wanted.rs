@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::controller::{Image, Partition};
-use model::{GroupId, ReplicaId};
+use model::{GroupId, ReplicaId, StoreId};
 
 /// What was seen of one partition.
 #[derive(Default)]
@@ -51,6 +51,8 @@ pub struct ReplicasAsWanted {
     revisions: BTreeMap<GroupId, u32>,
     /// The newest term in which each group had a leader. A paused leader of an older term is ignored.
     terms: BTreeMap<GroupId, u64>,
+    /// The data folder of each replica of the controller. Another folder lacks its votes, and needs another id.
+    stores: BTreeMap<ReplicaId, StoreId>,
 }
 
 /// A group as its leader sees it.
@@ -72,6 +74,12 @@ impl ReplicasAsWanted {
             return (violations, news);
         }
         self.version = image.version;
+        for node in image.nodes.values() {
+            let replica = node.controller();
+            if self.stores.insert(replica, node.store).is_some_and(|store| store != node.store) {
+                violations.push(format!("replica {replica} of the controller keeps its id with another data folder"));
+            }
+        }
         for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
             let group = partition.group;
             let was = self.revisions.insert(group, partition.revision);
