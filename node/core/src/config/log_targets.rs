@@ -1,8 +1,13 @@
 //! Users know a module by its public path, such as `node::kafka::api`, in filters and in the lines of the log.
 //! `tracing` knows it by its path in the crate that holds it, `node_kafka::api`. This translates between the two.
 
-/// A prefix of public paths, and the same prefix for `tracing`. The first row that matches counts.
-const PREFIXES: [(&str, &str); 10] = [
+/// A prefix of public paths, and the same prefix for `tracing`. The first row that matches counts. A module that logs
+/// keeps its released target wherever its file lies.
+const PREFIXES: [(&str, &str); 14] = [
+    ("node::amqp::outbox", "node_amqp::output"),
+    ("node::cursors::gateway", "node_core::cursors::queue::gateway"),
+    ("node::cursors::leader", "node_core::cursors::queue::leader"),
+    ("node::cursors::named::turns", "node_core::cursors::named::leader::turns"),
     ("node::admin", "node_admin"),
     ("node::amqp", "node_amqp"),
     ("node::bench", "node_cli::bench"),
@@ -43,6 +48,9 @@ mod tests {
         for (for_users, for_tracing) in [
             ("node::config::log_targets::tests", module_path!()),
             ("node::kafka::connection", "node_kafka::connection"),
+            ("node::amqp::outbox", "node_amqp::output"),
+            ("node::cursors::leader::push", "node_core::cursors::queue::leader::push"),
+            ("node::cursors::letters", "node_core::cursors::letters"),
             ("node::cli::server", "node_cli::server"),
             ("node::client::group", "node_cli::client::group"),
             ("node", "node"),
