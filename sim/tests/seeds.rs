@@ -61,21 +61,13 @@ fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
     }
 }
 
+/// All of them in `make test-long`, and otherwise those that fit into five minutes. The command prints its table
+/// itself; the last line says how many bugs were left out.
 #[test]
 #[ignore = "test-all: slow"]
-fn the_planted_bugs_that_fit_in_five_minutes_are_found() {
-    mutants(&["--seconds", "300"]);
-}
-
-#[test]
-#[ignore = "test-long: slow"]
-fn every_planted_bug_is_found() {
-    mutants(&[]);
-}
-
-/// The command prints its table itself; the last line says how many bugs were left out.
-fn mutants(arguments: &[&str]) {
-    let status = Command::new(env!("CARGO_BIN_EXE_sim")).arg("mutants").args(arguments).status();
+fn planted_bugs_are_found() {
+    let limit: &[&str] = if std::env::var_os("FLOTILLA_LONG").is_some() { &[] } else { &["--seconds", "300"] };
+    let status = Command::new(env!("CARGO_BIN_EXE_sim")).arg("mutants").args(limit).status();
     assert!(status.expect("the simulation starts").success(), "a planted bug is not found");
 }
 
