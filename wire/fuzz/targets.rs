@@ -1,4 +1,4 @@
-//! What each fuzz target does with its bytes. Included by the targets and by `tests/seeds.rs`, so both run the same.
+//! What each fuzz target does with its bytes. The targets and `tests/codecs/seeds.rs` both include this file.
 //! Invariant: no input panics; what decodes encodes, and decodes again to the same.
 
 use bytes::{Bytes, BytesMut};

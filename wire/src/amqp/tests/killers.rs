@@ -1,4 +1,4 @@
-//! Inputs that crash or confuse other brokers and codecs. `tests/seeds.rs` measures memory on the same bytes.
+//! Inputs that crash or confuse other brokers and codecs. `tests/codecs/seeds.rs` measures memory on the same bytes.
 
 use bytes::{Bytes, BytesMut};
 
