@@ -41,7 +41,7 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
     let mut answer = outcome.unwrap_or_else(|failure| json!({"error": failure}));
     answer["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
     if let Some(inbox) = inbox {
-        client.output.room().await;
+        client.output.wait_for_space().await;
         client.answer_json(&inbox, &answer);
     }
 }

@@ -143,7 +143,7 @@ impl Flow<'_> {
         bytes_max: Option<usize>,
     ) -> Result<Round, StreamError> {
         let client = self.client;
-        client.output.room().await;
+        client.output.wait_for_space().await;
         let turn = client.turns.acquire().await;
         let (budget, granted) = client.shared.budget.fetch(TAKE_BYTES).await;
 
@@ -159,7 +159,7 @@ impl Flow<'_> {
         let mut receipts = Vec::new();
         for (entry, delivery) in page.entries.into_iter().zip(leased.deliveries) {
             unread -= u64::from(delivery.count == 1);
-            client.output.room().await;
+            client.output.wait_for_space().await;
             let bytes = self.deliver(consumer, &entry, delivery, unread);
             round.messages += 1;
             round.bytes += bytes.unwrap_or(0);

@@ -19,7 +19,7 @@ use crate::{get, output};
 /// How long a backup waits for an election, or for a node that restarts.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a partial backup waits for nodes that are down: they may just not have been heard yet.
-const PATIENCE_FOR_DOWN: Duration = Duration::from_secs(2);
+const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub type Obstacles = BTreeMap<GroupId, Obstacle>;
 
@@ -84,7 +84,7 @@ impl<'a> Survey<'a> {
             let obstacles = found.unwrap_or_default();
 
             let is_hopeless = is_partial && obstacles.values().all(|obstacle| obstacle.is_lasting);
-            let patience = if is_hopeless { PATIENCE_FOR_DOWN } else { LEADER_TIMEOUT };
+            let patience = if is_hopeless { DOWN_NODE_TIMEOUT } else { LEADER_TIMEOUT };
             let waited = self.began.elapsed();
             let Some(first) = obstacles.values().next().filter(|_| waited < patience) else {
                 return Ok((nodes, obstacles));

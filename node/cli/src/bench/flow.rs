@@ -20,7 +20,7 @@ use crate::client_of;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const REDO_AT_ONCE: usize = 10_000;
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running load.
 pub struct Flow {
@@ -84,7 +84,7 @@ impl Flow {
 
     /// Stops sending, waits for the requests in flight, and returns the retry counts.
     pub async fn stop(self) -> Retries {
-        let all_back = self.sinks.iter().map(|sink| timeout(STOP_PATIENCE, sink.slots.acquire_many(self.in_flight)));
+        let all_back = self.sinks.iter().map(|sink| timeout(STOP_TIMEOUT, sink.slots.acquire_many(self.in_flight)));
         futures::future::join_all(all_back).await;
         let mut all = Retries::new();
         for sink in self.sinks {

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::server::FOLDER_REFUSED;
 
 /// How long a node may take to stop before it is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node as the events name it.
 #[derive(Clone, Debug, Serialize)]
@@ -228,7 +228,7 @@ impl Fleet {
                 Some(exit) = self.exited.recv() => News::Exit(exit),
                 Some((id, pid)) = self.readied.recv() => News::Ready { id, pid },
                 () = patience(deadline) => {
-                    self.stopping = Some(Instant::now() + STOP_PATIENCE);
+                    self.stopping = Some(Instant::now() + STOP_TIMEOUT);
                     self.nodes.iter().filter_map(|node| node.child.as_ref()).for_each(Child::kill);
                     continue;
                 }
@@ -244,7 +244,7 @@ impl Fleet {
     }
 
     fn stop(&mut self) {
-        self.stopping = Some(Instant::now() + STOP_PATIENCE);
+        self.stopping = Some(Instant::now() + STOP_TIMEOUT);
         for node in &mut self.nodes {
             if let Some(child) = &node.child {
                 node.state = State::Stopping;

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Access, Caller};
-use crate::peer::security::Visitor;
+use crate::peer::security::InsecureClient;
 
 const VISITORS_MAX: usize = 1_000;
 /// Longer than the pause of a scraper or a health check.
 const REMEMBERED: Duration = Duration::from_secs(70);
 
 #[derive(Default)]
-pub(super) struct InsecureClients(Mutex<BTreeMap<Visitor, Seen>>);
+pub(super) struct InsecureClients(Mutex<BTreeMap<InsecureClient, Seen>>);
 
 struct Seen {
     open: usize,
@@ -23,7 +23,7 @@ struct Seen {
 }
 
 /// Keeps its client on the list.
-pub struct InsecureClientGuard(Option<(Arc<InsecureClients>, Visitor)>);
+pub struct InsecureClientGuard(Option<(Arc<InsecureClients>, InsecureClient)>);
 
 impl Seen {
     fn is_recent(&self) -> bool {
@@ -32,20 +32,20 @@ impl Seen {
 }
 
 impl InsecureClients {
-    pub(super) fn list(&self) -> Vec<Visitor> {
-        self.0.lock().iter().filter(|(_, seen)| seen.is_recent()).map(|(visitor, _)| visitor.clone()).collect()
+    pub(super) fn list(&self) -> Vec<InsecureClient> {
+        self.0.lock().iter().filter(|(_, seen)| seen.is_recent()).map(|(client, _)| client.clone()).collect()
     }
 
-    /// Tells whether the list has room for the visitor.
-    fn enter(&self, visitor: &Visitor) -> bool {
+    /// Tells whether the list has room for the client.
+    fn enter(&self, client: &InsecureClient) -> bool {
         let mut all = self.0.lock();
-        if !all.contains_key(visitor) {
+        if !all.contains_key(client) {
             all.retain(|_, seen| seen.is_recent());
             if all.len() >= VISITORS_MAX {
                 return false;
             }
         }
-        all.entry(visitor.clone()).or_insert(Seen { open: 0, left_at: Instant::now() }).open += 1;
+        all.entry(client.clone()).or_insert(Seen { open: 0, left_at: Instant::now() }).open += 1;
         true
     }
 }
@@ -53,22 +53,22 @@ impl InsecureClients {
 impl Access {
     /// Notes that `caller` is being served.
     pub fn visit(&self, caller: &Caller) -> InsecureClientGuard {
-        let visitor = Visitor {
+        let client = InsecureClient {
             address: caller.address.ip().to_canonical().to_string(),
             door: caller.door.listener.to_owned(),
             name: caller.principal.to_string(),
             lacks_tls: caller.lacks_tls(),
             lacks_login: caller.principal.lacks_login(),
         };
-        let is_listed = (visitor.lacks_tls || visitor.lacks_login) && self.0.insecure_clients.enter(&visitor);
-        InsecureClientGuard(is_listed.then(|| (self.0.insecure_clients.clone(), visitor)))
+        let is_listed = (client.lacks_tls || client.lacks_login) && self.0.insecure_clients.enter(&client);
+        InsecureClientGuard(is_listed.then(|| (self.0.insecure_clients.clone(), client)))
     }
 }
 
 impl Drop for InsecureClientGuard {
     fn drop(&mut self) {
-        if let Some((visitors, visitor)) = &self.0
-            && let Some(seen) = visitors.0.lock().get_mut(visitor)
+        if let Some((clients, client)) = &self.0
+            && let Some(seen) = clients.0.lock().get_mut(client)
         {
             *seen = Seen { open: seen.open - 1, left_at: Instant::now() };
         }

@@ -11,7 +11,7 @@ use super::{Cluster, NotSecured, SecuritySwitch};
 use crate::access::{AccessDecision, Caller, Guarded, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
-use crate::peer::security::{Lack, Visitor};
+use crate::peer::security::{InsecureClient, Lack};
 
 /// What the rules say about a right.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
@@ -71,8 +71,8 @@ impl Cluster {
         });
         let lacks = self.lacking_clients(|node| reports.contains_key(&node)).or(forgetful);
 
-        let mut strangers: Vec<&Visitor> = reports.values().flat_map(|report| &report.visitors).collect();
-        strangers.retain(|visitor| visitor.lacks_login && !self.access().switches().requires_login());
+        let mut strangers: Vec<&InsecureClient> = reports.values().flat_map(|report| &report.visitors).collect();
+        strangers.retain(|client| client.lacks_login && !self.access().switches().requires_login());
         strangers.sort();
         strangers.dedup();
         let mut rows: Vec<MissingRight> = strangers.into_iter().map(without_login).collect();
@@ -195,11 +195,11 @@ fn summed(mut lacks: Vec<Lack>) -> Vec<Lack> {
     same.map(|same| Lack { times: same.iter().map(|lack| lack.times).sum(), ..same[0].clone() }).collect()
 }
 
-fn without_login(visitor: &Visitor) -> MissingRight {
+fn without_login(client: &InsecureClient) -> MissingRight {
     MissingRight {
-        user: visitor.name.clone(),
-        address: visitor.address.clone(),
-        action: format!("use the {} port", visitor.door),
+        user: client.name.clone(),
+        address: client.address.clone(),
+        action: format!("use the {} port", client.door),
         why: "a closed cluster needs a login: give the client a user".to_owned(),
         denied: false,
         command: None,

@@ -14,7 +14,7 @@ use super::{Cluster, outcome};
 use crate::access::{self, Caller, Permit, RequiredAccess, check_expressions, passwords};
 use crate::base;
 use crate::peer::requests::{self, AwaitImage};
-use crate::peer::security::{NodeSecurity, Visitor};
+use crate::peer::security::{InsecureClient, NodeSecurity};
 use crate::seams::tls;
 
 const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";
@@ -191,8 +191,9 @@ impl Cluster {
                 refused.push(format!("node {node} does not answer, so its clients are not known"));
                 continue;
             };
-            let lacks = |one: &&Visitor| if switch == SecuritySwitch::Tls { one.lacks_tls } else { one.lacks_login };
-            for Visitor { address, door, name, .. } in report.visitors.iter().filter(lacks) {
+            let lacks =
+                |one: &&InsecureClient| if switch == SecuritySwitch::Tls { one.lacks_tls } else { one.lacks_login };
+            for InsecureClient { address, door, name, .. } in report.visitors.iter().filter(lacks) {
                 refused.push(format!("{name} from {address}, at the {door} port of node {node}"));
             }
         }

@@ -16,7 +16,7 @@ use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
 };
-use crate::peer::security::{Lack, NodeSecurity, Visitor};
+use crate::peer::security::{InsecureClient, Lack, NodeSecurity};
 use crate::peer::tools;
 
 const GROUP: GroupId = GroupId(1024);
@@ -210,7 +210,7 @@ fn connection() -> ConnectionReport {
 
 fn security() -> NodeSecurity {
     let (address, door, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
-    let visitors = vec![Visitor { address, door, name, lacks_tls: true, lacks_login: true }];
+    let visitors = vec![InsecureClient { address, door, name, lacks_tls: true, lacks_login: true }];
     let right = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
     let lacks = vec![Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), right, times: 2, last_ms: 3 }];
     NodeSecurity {

@@ -132,7 +132,7 @@ impl<B: EncodeTarget> WriteBuffer<B> {
     }
 
     /// Waits until a further message cannot get the client cut off. Cancel safe.
-    pub async fn room(&self) {
+    pub async fn wait_for_space(&self) {
         self.below(BEHIND_BYTES / 2).await;
     }
 
@@ -332,7 +332,7 @@ mod tests {
         let began = Instant::now();
         fill(&buffer, 1);
         let reads_one_step = async {
-            buffer.room().await;
+            buffer.wait_for_space().await;
             sleep(STALL / 2).await;
             client.read_exact(&mut vec![0; STEP_BYTES]).await.unwrap();
             buffer.cut_off().await;

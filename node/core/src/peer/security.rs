@@ -12,7 +12,7 @@ pub struct NodeSecurity {
     /// Other machines reach the peer port.
     pub is_peer_port_public: bool,
     pub has_certificate: bool,
-    pub visitors: Vec<Visitor>,
+    pub visitors: Vec<InsecureClient>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks: Vec<Lack>,
     /// There were more than the list holds.
@@ -33,7 +33,7 @@ pub struct Lack {
 
 /// Clients that are connected, or lately were, without TLS or without a user of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Visitor {
+pub struct InsecureClient {
     pub address: String,
     /// The listener.
     pub door: String,

@@ -18,7 +18,7 @@ use crate::view;
 /// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest wait that a client may ask for.
-const PATIENCE_MAX: Duration = Duration::from_secs(300);
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// How often a new partition's leader is looked for.
 const LEADER_TICK: Duration = Duration::from_millis(2);
 
@@ -28,7 +28,7 @@ type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base:
 /// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
 pub(super) fn patience(timeout_ms: i32) -> Duration {
     match u64::try_from(timeout_ms) {
-        Ok(ms @ 1..) => Duration::from_millis(ms).min(PATIENCE_MAX),
+        Ok(ms @ 1..) => Duration::from_millis(ms).min(TIMEOUT_MAX),
         _ => DEFAULT_TIMEOUT,
     }
 }
@@ -200,6 +200,6 @@ mod tests {
     fn patience_is_never_zero_and_never_endless() {
         assert_eq!([-1, 0].map(patience), [DEFAULT_TIMEOUT; 2]);
         assert_eq!(patience(5000), Duration::from_secs(5));
-        assert_eq!(patience(i32::MAX), PATIENCE_MAX);
+        assert_eq!(patience(i32::MAX), TIMEOUT_MAX);
     }
 }

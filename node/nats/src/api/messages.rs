@@ -111,7 +111,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         nats::fields(&stored).filter(|(name, _)| !own.iter().any(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes())));
     let headers = stored.fold(Headers::default(), |block, (name, value)| block.with(name, value));
     let headers = own.iter().fold(headers, |block, (name, value)| block.with(name, value));
-    client.output.room().await;
+    client.output.wait_for_space().await;
     client.answer(inbox, &headers.build(), entry.record.value.as_deref().unwrap_or_default());
 }
 
