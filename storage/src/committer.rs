@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -15,6 +16,7 @@ use model::GroupId;
 use model::planted::{self, Bug};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::deferred::Deferred;
 use crate::engine::{Engine, Op, Table};
@@ -104,7 +106,7 @@ impl Queue {
 
         let may_overtake = matches!(change, Change::Append { .. }) && state.deferred.lets_pass(change.bytes());
         if !may_overtake {
-            self.release_deferred(&mut state);
+            self.release_deferred(&mut state, false);
         }
         let number = self.push(&mut state, change, done);
         wake(state);
@@ -114,8 +116,16 @@ impl Queue {
     /// Holds rows back, as [`Deferred`] describes.
     pub(crate) fn defer(&self, rows: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
         let mut state = self.state.lock();
-        if state.closed.is_none() && !state.deferred.hold(rows) {
-            self.release_deferred(&mut state);
+        if state.closed.is_some() {
+            return;
+        }
+
+        let is_first = state.deferred.deadline().is_none();
+        if !state.deferred.hold(rows) {
+            self.release_deferred(&mut state, false);
+            wake(state);
+        } else if is_first {
+            // A waiting committer has to set its timer.
             wake(state);
         }
     }
@@ -123,14 +133,14 @@ impl Queue {
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.ending = true;
-        self.release_deferred(&mut state);
+        self.release_deferred(&mut state, false);
         wake(state);
     }
 
-    fn release_deferred(&self, state: &mut State) {
+    fn release_deferred(&self, state: &mut State, sync: bool) {
         let ops: Vec<Op> = state.deferred.take().into_iter().map(|(key, value)| Op::row(key, value)).collect();
         if !ops.is_empty() {
-            self.push(state, Change::Ops { ops, sync: false, reclaim: None }, Box::new(|_| {}));
+            self.push(state, Change::Ops { ops, sync, reclaim: None }, Box::new(|_| {}));
         }
     }
 
@@ -223,12 +233,31 @@ pub struct Committer {
 impl Committer {
     /// Waits for the next batch; `None` when all writers are gone and all is written, or after an error.
     pub async fn next_batch(&mut self) -> Option<Batch> {
-        poll_fn(|context| self.poll_batch(context)).await
+        let mut timer = pin!(None::<Sleep>);
+        poll_fn(|context| {
+            let polled = self.poll_batch(context);
+            if polled.is_pending() {
+                timer.set(self.deadline().map(sleep_until));
+                if timer.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(context).is_ready()) {
+                    context.waker().wake_by_ref();
+                }
+            }
+            polled
+        })
+        .await
     }
 
-    /// As `next_batch`, for a driver without a runtime.
+    /// When `poll_batch` has to be called again even without a wake-up, because deferred rows are due.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.queue.state.lock().deferred.deadline()
+    }
+
+    /// As `next_batch`, for a driver without a runtime. Such a driver waits no longer than [`Self::deadline`].
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Option<Batch>> {
         let mut state = self.queue.state.lock();
+        if state.deferred.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
+            self.queue.release_deferred(&mut state, true);
+        }
         if state.waiting.is_empty() {
             if state.ending || state.closed.is_some() {
                 return Poll::Ready(None);

@@ -15,6 +15,8 @@ const ROWS_MAX: usize = 1_024;
 const BYTES_MAX: usize = 2 << 20;
 /// Older rows leave with the next entry or row, so a store with few writes keeps its rows current.
 const AGE_MAX: Duration = Duration::from_millis(500);
+/// Rows this old are written and synced by themselves. Above `AGE_MAX`, so that a busy store pays no further sync.
+const FLUSH_DELAY: Duration = Duration::from_millis(750);
 
 #[derive(Default)]
 pub(crate) struct Deferred {
@@ -41,6 +43,11 @@ impl Deferred {
     pub(crate) fn lets_pass(&mut self, bytes: usize) -> bool {
         self.bytes += bytes;
         self.may_wait()
+    }
+
+    /// When the rows leave although nothing else is written; `None` without rows.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.since.map(|since| since + FLUSH_DELAY)
     }
 
     pub(crate) fn take(&mut self) -> BTreeMap<Bytes, Option<Bytes>> {

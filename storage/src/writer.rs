@@ -132,7 +132,7 @@ impl Writer {
     }
 
     /// Like `put`, without a `Done`, for rows that a replay of the log makes again. Unless one of them needs a sync,
-    /// they may wait behind later appends, until any other change or the shutdown.
+    /// they may wait behind later appends, until any other change or the shutdown, and for less than a second.
     pub fn put_deferred(&self, rows: Vec<Row>) {
         if must_sync(&rows) {
             return self.put(rows, Box::new(|_| {}));

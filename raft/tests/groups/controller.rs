@@ -127,7 +127,6 @@ async fn a_disk_that_contradicts_itself_is_quarantined() {
     }
     let last = group.metrics().last.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    write(&group, "the rows are written with this entry").await.unwrap();
     cluster.crash(1, usize::MAX).await;
 
     let (writer, _) = storage::open(cluster.disks[&1].open(), storage::Options::default()).unwrap();

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::machine::AppendReply;
-use model::{GroupId, NodeId, Reply};
+use model::{NodeId, Reply};
 use raft::{Error, Group, Kind};
 use storage::RowKind;
 
@@ -203,9 +203,6 @@ async fn a_destroyed_replica_writes_nothing_more() {
         tokio::time::sleep(Duration::from_millis(ms)).await;
         let node = &cluster.nodes[&3];
         node.destroy(GROUP, ANY).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        // Deferred rows are written with the next vote of any group.
-        node.open(GroupId(2000), Kind::Partition, replica(3), Some(vec![replica(3)])).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.disks[&3].written_row(GROUP, RowKind::Applied), None, "{ms} ms after its start");
         cluster.crash(3, 0).await;

@@ -65,10 +65,7 @@ async fn moved_records_free_the_log_below_and_a_replica_that_was_down_follows() 
     assert_eq!(places(&returned), [(0, 30), (30, 90)]);
     assert_eq!(returned.partition(|m| m.place(0)), group.partition(|m| m.place(0)));
     assert_eq!(returned.quarantined(), None);
-    // The rows are written with a later entry.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    fill(&group, 1).await;
-    cluster.converge().await;
     cluster.crash(late, 0).await;
     let again = cluster.restart(late).await;
     assert_eq!(places(&again), [(0, 30), (30, 90)], "from its own rows");

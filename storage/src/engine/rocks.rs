@@ -451,9 +451,12 @@ fn next_batch(committer: &mut Committer, threads: &Threads) -> Option<crate::com
             committer.close(&format!("the thread '{name}' panicked"));
             return None;
         }
-        match committer.poll_batch(&mut context) {
-            Poll::Ready(batch) => return batch,
-            Poll::Pending => thread::park(),
+        if let Poll::Ready(batch) = committer.poll_batch(&mut context) {
+            return batch;
+        }
+        match committer.deadline() {
+            Some(deadline) => thread::park_timeout(deadline.saturating_duration_since(Instant::now())),
+            None => thread::park(),
         }
     }
 }

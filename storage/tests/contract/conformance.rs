@@ -230,8 +230,8 @@ async fn store_on_the_simulated_engine() {
 mod rocks {
     use super::*;
     use crate::support::rocks::RocksDisk;
-    use storage::Error;
     use storage::engine::rocks::RocksEngine;
+    use storage::{Error, Row};
 
     #[test]
     fn rocks_engine() {
@@ -243,6 +243,23 @@ mod rocks {
         store(Box::new(RocksDisk::new())).await;
         purged_with_rows(Box::new(RocksDisk::new())).await;
         jobs(Box::new(RocksDisk::new())).await;
+    }
+
+    #[tokio::test]
+    async fn deferred_rows_are_written_although_no_write_follows() {
+        let disk = RocksDisk::new();
+        let (writer, reader) = storage::open(disk.engine(), storage::Options::default()).unwrap();
+        // By then the committer's thread waits without a deadline.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+
+        let kind = RowKind::Applied;
+        writer.put_deferred(vec![Row { group: GROUP, kind, suffix: Bytes::new(), value: Some(Bytes::from("1")) }]);
+        let written = async {
+            while reader.row(GROUP, kind).unwrap().is_none() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), written).await.expect("the row is written");
     }
 
     #[test]

@@ -283,7 +283,7 @@ async fn deferred_rows_let_entries_pass_and_nothing_else() {
     let (writer, reader) = start(&disk, 0);
     let applied = |value| vec![row(RowKind::Applied, "", Some(value))];
     let read = || reader.row(GROUP, RowKind::Applied).unwrap();
-    let settle = || tokio::time::sleep(Duration::from_secs(1));
+    let settle = || tokio::time::sleep(Duration::from_millis(100));
 
     writer.put_deferred(applied("0"));
     append(&writer, GROUP, entries(1..=1, 1, 50)).await.unwrap();
@@ -329,9 +329,13 @@ async fn deferred_rows_are_bounded_in_number_bytes_and_age_and_by_the_entries_th
     assert_eq!(read(), Some(Bytes::from("2")));
 
     writer.put_deferred(vec![applied("3")]);
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::sleep(Duration::from_millis(600)).await;
     append(&writer, GROUP, entries(33..=33, 1, 50)).await.unwrap();
     assert_eq!(read(), Some(Bytes::from("3")));
+
+    writer.put_deferred(vec![applied("4")]);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(disk.durable_row(GROUP, RowKind::Applied), Some(Bytes::from("4")), "no write follows");
 }
 
 #[tokio::test(start_paused = true)]
