@@ -1,5 +1,5 @@
 //! Copies a group into another cluster (ADR 018). A copy holds what a new replica would get: a snapshot, if the log is
-//! purged, and the applied entries after it.
+//! purged, and the entries after it.
 
 mod cut;
 mod frame;
@@ -7,7 +7,7 @@ mod progress;
 mod replay;
 mod restore;
 
-pub use cut::{Cut, Pause};
+pub use cut::{Cut, LogEnd, Pause};
 pub use frame::Frame;
 pub use progress::Progress;
 pub use replay::Replay;

@@ -2,6 +2,8 @@
 //! Invariant: an entry that this build does not understand is never skipped (`unknown`).
 //! Must never panic on replicated bytes.
 
+use std::io;
+
 use bytes::Bytes;
 use model::command::{Header, Payload, Tag};
 use model::controller::ControllerMachine;
@@ -13,9 +15,13 @@ use model::{At, Out, Reply};
 use serde::de::DeserializeOwned;
 use storage::codec;
 
+use crate::Kind;
 use crate::snapshot::image_codec;
-use crate::types::LogId;
+use crate::types::{LogId, invalid};
 use crate::unknown::Unknown;
+
+/// The snapshot of a controller or coordinator is decoded whatever its size, so that the node can always start.
+const WHOLE_BYTES_MAX: usize = usize::MAX;
 
 /// The replicated machine of a group.
 #[derive(Debug)]
@@ -70,6 +76,16 @@ impl Machine {
             Machine::Coordinator(machine) => Some(codec::encode(machine)),
             Machine::Partition(_) => None,
         }
+    }
+
+    /// Reverses [`Self::encode_whole`].
+    pub(crate) fn decode_whole(kind: Kind, data: &Bytes) -> io::Result<Self> {
+        let unreadable = |error| invalid("snapshot", error);
+        if kind == Kind::Coordinator {
+            return Ok(Machine::Coordinator(codec::decode(data, WHOLE_BYTES_MAX).map_err(unreadable)?));
+        }
+        let image = image_codec::decode(data, WHOLE_BYTES_MAX).map_err(unreadable)?;
+        Ok(Machine::Controller(Box::new(ControllerMachine::restore(image))))
     }
 }
 

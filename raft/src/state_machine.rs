@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use model::controller::ControllerMachine;
 use model::limits::SNAPSHOT_BYTES_MAX;
 use model::machine::WriteKind;
 use model::partition::{Checkpoint, Mark, PartitionMachine};
@@ -24,7 +23,7 @@ use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
 use crate::snapshot::checkpoint::{self, Checkpoints};
-use crate::snapshot::{SnapshotBuilder, Snapshots, Source, image_codec};
+use crate::snapshot::{SnapshotBuilder, Snapshots, Source};
 use crate::types::{
     EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
     invalid, to_payload,
@@ -35,8 +34,6 @@ use crate::{Effects, Kind, quarantine};
 const RUN_ENTRIES: usize = 256;
 /// Bytes that one row or the checkpoint of a partition may have.
 const STATE_BYTES_MAX: usize = codec::LIMIT_MAX;
-/// The snapshot of a controller or coordinator is decoded whatever its size, so that the node can always start.
-const WHOLE_BYTES_MAX: usize = usize::MAX;
 /// The tables of a partition.
 const PARTITION_ROWS: [RowKind; 10] = [
     RowKind::State,
@@ -367,14 +364,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 impl StateMachine {
     async fn install_whole(&self, kind: Kind, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {
         let rows = self.snapshots.rows(meta, snapshot.clone());
-        let read = |error| invalid("snapshot", error);
-        let machine = match kind {
-            Kind::Coordinator => Machine::Coordinator(codec::decode(&snapshot, WHOLE_BYTES_MAX).map_err(read)?),
-            _ => {
-                let image = image_codec::decode(&snapshot, WHOLE_BYTES_MAX).map_err(read)?;
-                Machine::Controller(Box::new(ControllerMachine::restore(image)))
-            }
-        };
+        let machine = Machine::decode_whole(kind, &snapshot)?;
         let (done, wait) = awaited();
         self.snapshots.writer.put(rows, done);
         wait.await?;

@@ -51,7 +51,7 @@ pub async fn resume(
     InPath(id): InPath<u64>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<NodeCut>, Problem> {
-    Ok(Json(rooms.backups.resume(id)?))
+    Ok(Json(rooms.backups.resume(id).await?))
 }
 
 /// Lets this node's replica stand in for one that a backup has lost

@@ -53,6 +53,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if !is_whole {
         manifest.format = Manifest::FORMAT_PARTIAL;
     }
+    for part in manifest.left_out.values_mut().filter(|part| part.has_older_copy) {
+        part.reason += "; the copy may hold unconfirmed writes";
+    }
     folder.seal(&manifest)?;
 
     output::print(options.output.output, &manifest, |manifest| {
@@ -110,6 +113,8 @@ async fn take(options: &Options, folder: &BackupFolder) -> anyhow::Result<Manife
 async fn begin(options: &Options) -> anyhow::Result<(Session, Plan)> {
     let mut survey = Survey::new(&options.admin.admin);
     let mut required = None;
+    let mut opening = usize::MAX;
+    let mut last_attempt = PAUSES_MAX;
     let mut attempt = 1;
     loop {
         let (nodes, obstacles) = survey.settled(options.partial).await?;
@@ -119,8 +124,16 @@ async fn begin(options: &Options) -> anyhow::Result<(Session, Plan)> {
         }
 
         let session = Session::new(nodes);
-        let is_last = attempt == PAUSES_MAX;
+        let is_last = attempt == last_attempt;
         let error = match session.cut().await.and_then(|cuts| Plan::new(&cuts, &obstacles, &mut required)) {
+            Ok(plan) if plan.opening > 0 && !is_last => {
+                // Thousands of replicas take a minute to open, so a pause that finds progress does not count.
+                if plan.opening < opening {
+                    opening = plan.opening;
+                    last_attempt += 1;
+                }
+                anyhow!("a node is still opening its replicas")
+            }
             // An obstacle that only the pause has met is likely an election, and worth another pause.
             Ok(plan) if plan.left_out.keys().all(|group| obstacles.contains_key(group)) => return Ok((session, plan)),
             Ok(plan) if options.partial && is_last => return Ok((session, plan)),

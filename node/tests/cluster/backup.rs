@@ -19,10 +19,10 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
 
     rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
     append(&[rooms], partition, "waits for the pause").await;
-    assert!(matches!(rooms.backups.resume(1), Err(BackupError::TooSlow)));
+    assert!(matches!(rooms.backups.resume(1).await, Err(BackupError::TooSlow)));
 
     rooms.backups.pause(&Caller::owner(), 2).await.unwrap();
-    assert_eq!(rooms.backups.resume(2).unwrap().names[&group], "t-0");
+    assert_eq!(rooms.backups.resume(2).await.unwrap().names[&group], "t-0");
     assert!(!rooms.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
     rooms.cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
@@ -45,7 +45,7 @@ async fn a_stand_in_gives_the_entries_of_the_pause_and_no_later_ones() {
     append(&[rooms], partition, "before").await;
 
     rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
-    let wanted = Indexes::from(&rooms.backups.resume(1).unwrap().replicas[&group].indexes);
+    let wanted = Indexes::from(&rooms.backups.resume(1).await.unwrap().replicas[&group].indexes);
     let paused = rooms.backups.read(&Caller::owner(), 1, group, wanted.first).await.unwrap();
     rooms.backups.end(1);
     append(&[rooms], partition, "after").await;

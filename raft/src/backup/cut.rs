@@ -1,4 +1,4 @@
-//! Fixes a replica's applied state, and reads it while the group goes on.
+//! Fixes a replica's applied state and the end of its log, and reads them while the group goes on.
 //! Invariant: a partition's log is not purged while a cut of it exists.
 
 use std::io;
@@ -6,7 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::controller::Snapshot;
+use model::Out;
+use model::controller::Image;
+use serde::{Deserialize, Serialize};
+use storage::LogEntry;
 use tokio::sync::OwnedMutexGuard;
 
 use super::frame::Frame;
@@ -14,19 +17,35 @@ use crate::Group;
 use crate::log_store::{failed, settled};
 use crate::machine::Machine;
 use crate::snapshot::{checkpoint, image_codec};
-use crate::types::Position;
+use crate::types::{Position, invalid, log_id};
+
+/// The entries that a replay holds in memory at a time.
+const REPLAY_BYTES: usize = 4 << 20;
 
 /// Keeps a replica from applying, and so from acknowledging, until it is dropped. Replication goes on.
 pub struct Pause {
     _applying: OwnedMutexGuard<()>,
 }
 
-/// What a replica had applied at one moment.
+/// What a replica held at one moment.
 pub struct Cut {
     group: Group,
-    /// The index of the last entry.
+    /// The index of the last applied entry.
     last: u64,
+    /// The last entry, applied or not. `None` in a cut of the past.
+    log_end: Option<Position>,
+    hides_security: bool,
     content: Content,
+}
+
+/// A copy up to the end of a replica's log. Only a leader with a majority can tell which of the unapplied entries were
+/// acknowledged, so a copy without such a leader takes them all.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The term of the last entry.
+    pub term: u64,
+    /// The indexes of the frames.
+    pub indexes: RangeInclusive<u64>,
 }
 
 enum Content {
@@ -46,14 +65,18 @@ impl Cut {
             Some(data) => Content::State { term: last.term, data },
             None => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
         };
-        (Self { group: group.clone(), last: last.index, content }, pause)
+        drop(state);
+
+        // A log whose end cannot be read still gives its applied entries.
+        let stored = group.reader().last(group.id()).ok().flatten().map(|(index, term)| Position { term, index });
+        let unapplied = stored.filter(|end| end.index > last.index);
+        let log_end = Some(unapplied.unwrap_or(last));
+        (Self { group: group.clone(), last: last.index, log_end, hides_security: false, content }, pause)
     }
 
-    /// Replaces the state in a cut of the controller.
-    pub fn replace_image(&mut self, image: &Snapshot) {
-        if let Content::State { data, .. } = &mut self.content {
-            *data = image_codec::encode(image);
-        }
+    /// Leaves the users, the rules, the CA and the switches out of the controller's frames.
+    pub fn hide_security(&mut self) {
+        self.hides_security = true;
     }
 
     /// Cuts a partition's log at an entry of the past, which needs no pause: applied entries are the same on every
@@ -75,14 +98,22 @@ impl Cut {
         }
 
         let content = Content::Log { base, _pin: state.checkpoints.pin() };
-        Some(Self { group: group.clone(), last: *indexes.end(), content })
+        Some(Self { group: group.clone(), last: *indexes.end(), log_end: None, hides_security: false, content })
     }
 
-    /// The indexes of the frames.
+    /// The indexes of the frames that hold the applied entries.
     pub fn indexes(&self) -> RangeInclusive<u64> {
+        self.indexes_to(self.last)
+    }
+
+    pub fn log_end(&self) -> Option<LogEnd> {
+        self.log_end.map(|end| LogEnd { term: end.term, indexes: self.indexes_to(end.index) })
+    }
+
+    fn indexes_to(&self, last: u64) -> RangeInclusive<u64> {
         match self.content {
-            Content::State { .. } => self.last..=self.last,
-            Content::Log { base, .. } => base.unwrap_or(0)..=self.last,
+            Content::State { .. } => last..=last,
+            Content::Log { base, .. } => base.unwrap_or(0)..=last,
         }
     }
 
@@ -94,25 +125,26 @@ impl Cut {
         }
     }
 
-    /// The encoded frames from index `from` on, until they have `bytes`. Reads at low priority.
+    /// The encoded frames from index `from` on, until they have `bytes`. One call gives frames of either
+    /// [`Self::indexes`] or the rest of [`Self::log_end`]. Reads at low priority.
     ///
     /// # Errors
-    /// The disk fails, or the replica has lost its log: it was deleted, moved away or rebuilt.
+    /// The disk fails, or the replica has lost its log: it was deleted, moved away, rebuilt or overruled.
     pub async fn read(&self, mut from: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        let indexes = match self.log_end() {
+            Some(end) if from > self.last => end.indexes,
+            _ => self.indexes(),
+        };
+
         let mut out = Vec::new();
-        if from == *self.indexes().start()
-            && let Some(snapshot) = self.snapshot().await?
+        if from == *indexes.start()
+            && let Some(snapshot) = self.snapshot(from).await?
         {
             snapshot.write(&mut out);
             from += 1;
         }
-        while self.indexes().contains(&from) && out.len() < bytes {
-            let reading = self.group.reader().entries_aside(self.group.id(), from, self.last + 1, bytes - out.len());
-            let entries = reading.await.map_err(|error| failed(&error))?;
-            if entries.first().is_none_or(|first| first.index != from) || self.group.mark().stopped {
-                return Err(io::Error::other("the replica has stopped, or was moved or rebuilt"));
-            }
-            for entry in entries {
+        while indexes.contains(&from) && out.len() < bytes {
+            for entry in self.entries(from, *indexes.end(), bytes - out.len()).await? {
                 let data = entry.payload.parts().cloned().collect::<Vec<_>>().concat().into();
                 Frame { is_snapshot: false, term: entry.term, index: entry.index, data }.write(&mut out);
                 from += 1;
@@ -121,10 +153,36 @@ impl Cut {
         Ok(out)
     }
 
-    async fn snapshot(&self) -> io::Result<Option<Frame>> {
+    /// The controller's image at the end of its log; `None` if the replica had applied all of its log.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub async fn unapplied_image(&self) -> io::Result<Option<Arc<Image>>> {
+        let end = self.log_end.filter(|end| end.index > self.last);
+        let (Content::State { data, .. }, Some(end)) = (&self.content, end) else { return Ok(None) };
+        match self.replay(data, end.index).await? {
+            Machine::Controller(machine) => Ok(Some(machine.image())),
+            _ => Ok(None),
+        }
+    }
+
+    /// The frame that stands for all entries up to `index`, at which a copy begins.
+    async fn snapshot(&self, index: u64) -> io::Result<Option<Frame>> {
         let frame = |at: Position, data| Frame { is_snapshot: true, term: at.term, index: at.index, data };
         match &self.content {
-            Content::State { term, data } => Ok(Some(frame(Position { term: *term, index: self.last }, data.clone()))),
+            Content::State { term, data } => {
+                let at = self.log_end.filter(|end| end.index == index).unwrap_or(Position { term: *term, index });
+                if index == self.last && !self.hides_security {
+                    return Ok(Some(frame(at, data.clone())));
+                }
+                let data = match self.replay(data, index).await? {
+                    Machine::Controller(machine) if self.hides_security => {
+                        Some(image_codec::encode(&machine.image().without_security()))
+                    }
+                    machine => machine.encode_whole(),
+                };
+                Ok(data.map(|data| frame(at, data)))
+            }
             Content::Log { base: None, .. } => Ok(None),
             Content::Log { base: Some(base), .. } => {
                 // The checkpoint's rows may still be queued.
@@ -133,5 +191,39 @@ impl Cut {
                 Ok(read.meta.last_log_id.map(|last| frame(Position::from(&last), read.snapshot)))
             }
         }
+    }
+
+    /// Applies the entries up to `last` to a copy of the `applied` state. The replica itself is not changed.
+    async fn replay(&self, applied: &Bytes, last: u64) -> io::Result<Machine> {
+        let mut machine = Machine::decode_whole(self.group.kind(), applied)?;
+        let mut from = self.last + 1;
+        while from <= last {
+            for LogEntry { index, term, payload } in self.entries(from, last, REPLAY_BYTES).await? {
+                let leader_ts = payload.header().map_or(0, |header| header.leader_ts);
+                let reply = machine.apply(log_id(term, index), leader_ts, &payload, &mut Out::default());
+                reply.map_err(|_| invalid("entry", format_args!("a newer Flotilla wrote number {index}")))?;
+                from += 1;
+            }
+        }
+        Ok(machine)
+    }
+
+    /// At least one of the entries from `from` to `last`.
+    async fn entries(&self, from: u64, last: u64, bytes: usize) -> io::Result<Vec<LogEntry>> {
+        let reader = self.group.reader();
+        let id = self.group.id();
+        let entries = reader.entries_aside(id, from, last + 1, bytes).await.map_err(|error| failed(&error))?;
+        if entries.first().is_none_or(|first| first.index != from) || self.group.mark().stopped {
+            return Err(io::Error::other("the replica has stopped, or was moved or rebuilt"));
+        }
+
+        // A leader may replace unapplied entries. Two logs with the same last entry are equal (Raft's Log Matching).
+        if last > self.last {
+            let end = reader.entries(id, last, last + 1, 0).await.map_err(|error| failed(&error))?;
+            if end.first().map(|end| Position { term: end.term, index: end.index }) != self.log_end {
+                return Err(io::Error::other("a new leader has replaced the end of the replica's log"));
+            }
+        }
+        Ok(entries)
     }
 }

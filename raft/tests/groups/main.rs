@@ -1,5 +1,6 @@
 //! Replicated groups of three to five nodes in one process: a simulated disk each, an in-memory transport, paused time.
 //! One program: each one more would cost its build a quarter of a minute.
+mod backup;
 mod change;
 mod controller;
 mod coordinator;

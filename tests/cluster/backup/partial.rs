@@ -45,7 +45,7 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
     assert_eq!(partial.code, 3, "{}", partial.errors);
     assert_eq!(left_out(&source, "copy"), ["pairs-0", "scratch-0", "work-0"]);
     let (restored, said) = restore(&source, "copy");
-    for missing in ["perhaps the newest writes of pairs-0", "all of scratch-0"] {
+    for missing in ["perhaps the newest writes of pairs-0", "may hold unconfirmed writes", "all of scratch-0"] {
         assert!(partial.output.contains(missing) && said.contains(missing), "{}{said}", partial.output);
     }
     assert_eq!(["orders", "pairs", "scratch"].map(|topic| records(&restored, topic).len()), [2, 2, 0]);

@@ -1,12 +1,11 @@
-//! Chooses the replica to copy of each Raft group, from what the nodes held while they paused.
+//! Lists the replica to copy of each Raft group, from what the nodes held while they paused.
 //! Invariant: a required group is either copied from a replica that a majority vouches for, or named as left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use model::{GroupId, NodeId};
-use node_core::backup::{Indexes, LeftOut, NodeCut, ReplicaCut};
-use raft::backup::Progress;
+use node_core::backup::{ChosenReplica, Indexes, LeftOut, NodeCut};
 
 use super::survey::Obstacles;
 
@@ -16,6 +15,8 @@ pub struct Plan {
     pub lacks_security: bool,
     pub sources: Vec<Source>,
     pub left_out: BTreeMap<GroupId, LeftOut>,
+    /// How many of the groups that are left out have a replica that its node has yet to open. A later pause gets them.
+    pub opening: usize,
 }
 
 pub struct Source {
@@ -28,15 +29,6 @@ pub struct Source {
     pub bytes: u64,
 }
 
-/// The replica to copy.
-struct Choice<'a> {
-    cut: &'a ReplicaCut,
-    /// The replica has all that was acknowledged.
-    is_whole: bool,
-    /// The latest index at which any replica's log begins.
-    latest_start: u64,
-}
-
 impl Plan {
     /// Only the groups of the first pause are `required`: where clients keep creating queues, some new group always
     /// lacks a leader. `obstacles` explain why a group is left out.
@@ -45,9 +37,9 @@ impl Plan {
         obstacles: &Obstacles,
         required: &mut Option<BTreeSet<GroupId>>,
     ) -> anyhow::Result<Self> {
-        let controller =
-            choose(cuts, GroupId::CONTROLLER).context("no node that answers has the cluster's metadata")?;
-        let metadata = cuts.get(&controller.cut.progress.replica.node()).context("a node has changed its id")?;
+        let controller = ChosenReplica::among(cuts, GroupId::CONTROLLER)
+            .context("no node that answers has the cluster's metadata")?;
+        let metadata = cuts.get(&controller.node).context("a node has changed its id")?;
         // Metadata that no majority vouches for may be old, so its groups do not stand for those of a later pause.
         let groups = || metadata.names.keys().copied().collect();
         if controller.is_whole {
@@ -57,9 +49,11 @@ impl Plan {
         let NodeCut { wall_ms, lacks_security, .. } = *metadata;
         let is_one_caller = cuts.values().all(|cut| cut.lacks_security == lacks_security);
         anyhow::ensure!(is_one_caller, "a node's token serves only that node: use --user, or the setting admin.token");
-        let mut plan = Self { wall_ms, lacks_security, sources: Vec::new(), left_out: BTreeMap::new() };
-        for (&group, name) in metadata.names.iter().filter(|(group, _)| !metadata.exclusive.contains(group)) {
-            let choice = choose(cuts, group);
+        let mut plan = Self { wall_ms, lacks_security, sources: Vec::new(), left_out: BTreeMap::new(), opening: 0 };
+        let unapplied = metadata.unapplied_names.iter().filter(|_| !controller.is_whole);
+        let names = metadata.names.iter().chain(unapplied);
+        for (&group, name) in names.filter(|(group, _)| !metadata.exclusive.contains(group)) {
+            let choice = ChosenReplica::among(cuts, group);
             if choice.as_ref().is_none_or(|choice| !choice.is_whole) {
                 if required.as_ref().is_some_and(|required| !required.contains(&group))
                     && !obstacles.contains_key(&group)
@@ -67,15 +61,17 @@ impl Plan {
                     continue;
                 }
                 let cause = obstacles.get(&group).map(|obstacle| obstacle.cause.clone());
-                let reason = cause.unwrap_or_else(|| "it had no leader with a majority during the pause".to_owned());
+                let mut reason =
+                    cause.unwrap_or_else(|| "it had no leader with a majority during the pause".to_owned());
+                if let Some((node, _)) = cuts.iter().find(|(_, cut)| cut.opening.contains(&group)) {
+                    reason += &format!("; node {node} has yet to open its replica, so try again");
+                    plan.opening += 1;
+                }
                 plan.left_out.insert(group, LeftOut { name: name.clone(), reason, has_older_copy: choice.is_some() });
             }
 
-            if let Some(Choice { cut, latest_start, .. }) = choice {
-                let indexes = Indexes::from(&cut.indexes);
-                let needed = Indexes { first: latest_start, ..indexes };
-                let node = cut.progress.replica.node();
-                plan.sources.push(Source { group, name: name.clone(), node, indexes, needed, bytes: cut.bytes });
+            if let Some(ChosenReplica { node, indexes, needed, bytes, .. }) = choice {
+                plan.sources.push(Source { group, name: name.clone(), node, indexes, needed, bytes });
             }
         }
 
@@ -85,15 +81,28 @@ impl Plan {
     }
 }
 
-/// The most advanced replica of a group; `None` if none has applied anything.
-fn choose(cuts: &BTreeMap<NodeId, NodeCut>, group: GroupId) -> Option<Choice<'_>> {
-    let replicas: Vec<&ReplicaCut> = cuts.values().filter_map(|cut| cut.replicas.get(&group)).collect();
-    let progress: Vec<&Progress> = replicas.iter().map(|cut| &cut.progress).collect();
-    let vouched = Progress::choose(&progress);
-    let chosen =
-        vouched.or_else(|| progress.iter().copied().filter(|one| one.applied > 0).max_by_key(|one| one.applied))?;
+#[cfg(test)]
+mod tests {
+    use model::ReplicaId;
+    use node_core::backup::ReplicaCut;
+    use raft::backup::Progress;
 
-    let cut = replicas.iter().copied().find(|cut| cut.progress.replica == chosen.replica)?;
-    let latest_start = replicas.iter().map(|cut| *cut.indexes.start()).max()?;
-    Some(Choice { cut, is_whole: vouched.is_some(), latest_start })
+    use super::*;
+
+    #[test]
+    fn a_last_node_names_the_partitions_of_its_unapplied_metadata_and_those_that_it_still_opens() {
+        let progress = Progress { replica: ReplicaId::new(NodeId(1), 1), term: 1, applied: 5, leads: None };
+        let controller = ReplicaCut { progress, indexes: 5..=5, bytes: 0, log_end: None };
+        let cut = NodeCut {
+            names: [(GroupId(1024), "old-0".to_owned())].into(),
+            unapplied_names: [(GroupId(1025), "new-0".to_owned())].into(),
+            replicas: [(GroupId::CONTROLLER, controller)].into(),
+            opening: [GroupId(1024)].into(),
+            ..NodeCut::default()
+        };
+
+        let plan = Plan::new(&[(NodeId(1), cut)].into(), &Obstacles::new(), &mut None).unwrap();
+        assert_eq!(plan.left_out.values().map(|part| &part.name).collect::<Vec<_>>(), ["old-0", "new-0"]);
+        assert_eq!(plan.opening, 1);
+    }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::GroupId;
 use model::controller::Image;
 use parking_lot::Mutex;
-use raft::backup::{Cut, Pause, Progress};
+use raft::backup::{Cut, LogEnd, Pause, Progress};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use utoipa::ToSchema;
@@ -62,6 +62,33 @@ pub struct NodeCut {
     /// The users, the CA and the switches are left out of the metadata, because no administrator asked.
     #[serde(default)]
     pub lacks_security: bool,
+    /// The names of the Raft groups that only unapplied entries of the node's controller create.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub unapplied_names: BTreeMap<GroupId, String>,
+    /// The Raft groups whose replica the node has yet to open, as after its start.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub opening: BTreeSet<GroupId>,
+}
+
+impl NodeCut {
+    fn add_names(&mut self, image: &Image, is_applied: bool) {
+        for topic in image.topics.values() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                let name = format!("{}-{index}", topic.name);
+                if is_applied {
+                    self.names.insert(partition.group, name);
+                } else if !self.names.contains_key(&partition.group) {
+                    self.unapplied_names.insert(partition.group, name);
+                }
+            }
+            let queue = image.queue_of_topic(topic.id);
+            if let Some(queue) = queue.filter(|queue| queue.made_topic && queue.spec.exclusive.is_some()) {
+                self.exclusive.insert(queue.partition_group);
+            }
+        }
+    }
 }
 
 /// A range of a Raft log.
@@ -84,6 +111,9 @@ pub struct ReplicaCut {
     pub progress: Progress,
     pub indexes: RangeInclusive<u64>,
     pub bytes: u64,
+    /// `None` if the node offers only applied entries, as release 0.2.0 does.
+    #[serde(default)]
+    pub log_end: Option<LogEnd>,
 }
 
 struct Backup {
@@ -99,6 +129,7 @@ struct Paused {
     pauses: Vec<Pause>,
     report: NodeCut,
     image: Arc<Image>,
+    controller: Option<Arc<Cut>>,
 }
 
 /// The backups that this node takes part in, by the id that their callers chose. Cheap to clone.
@@ -122,25 +153,26 @@ impl Backups {
         let expires = Instant::now() + PAUSE_MAX;
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
-        for group in self.cluster.rafts() {
-            let (mut cut, pause) = timeout_at(expires, Cut::take(&group)).await.map_err(|_| BackupError::TooSlow)?;
+        let running = self.cluster.rafts();
+        for group in &running {
+            let (mut cut, pause) = timeout_at(expires, Cut::take(group)).await.map_err(|_| BackupError::TooSlow)?;
             paused.pauses.push(pause);
             paused.image = group.image().unwrap_or(paused.image);
-            if group.id() == GroupId::CONTROLLER && !has_secrets && paused.image.security().changes > 0 {
-                cut.replace_image(&paused.image.without_security());
-                paused.report.lacks_security = true;
+            if group.id() == GroupId::CONTROLLER && !has_secrets {
+                cut.hide_security();
             }
 
             // A pause does not hold back a snapshot from the leader, which outdates the cut.
-            let Some(progress) = Progress::of(&group).filter(|now| now.applied == *cut.indexes().end()) else {
+            let Some(progress) = Progress::of(group).filter(|now| now.applied == *cut.indexes().end()) else {
                 continue;
             };
-            paused
-                .report
-                .replicas
-                .insert(group.id(), ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes() });
+            let replica = ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes(), log_end: cut.log_end() };
+            paused.report.replicas.insert(group.id(), replica);
             cuts.insert(group.id(), Arc::new(cut));
         }
+
+        paused.controller = cuts.get(&GroupId::CONTROLLER).cloned();
+        paused.report.opening = self.cluster.opening(&paused.image, &running);
         self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, expires })
     }
 
@@ -158,24 +190,32 @@ impl Backups {
     ///
     /// # Errors
     /// `TooSlow`: the pause has ended by itself, and the backup with it.
-    pub fn resume(&self, id: u64) -> Result<NodeCut, BackupError> {
+    pub async fn resume(&self, id: u64) -> Result<NodeCut, BackupError> {
         let paused = self.running.lock().get_mut(&id).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
-            backup.paused.take()
+            Some((backup.paused.take()?, backup.has_secrets))
         });
-        let Paused { pauses, mut report, image } = paused.ok_or(BackupError::TooSlow)?;
+        let (Paused { pauses, mut report, image, controller }, has_secrets) = paused.ok_or(BackupError::TooSlow)?;
         drop(pauses);
         report.wall_ms = self.cluster.clock().wall_ms();
         report.names.insert(GroupId::CONTROLLER, "controller".to_owned());
-        for topic in image.topics.values() {
-            for (index, partition) in topic.partitions.iter().enumerate() {
-                report.names.insert(partition.group, format!("{}-{index}", topic.name));
-            }
-            let queue = image.queue_of_topic(topic.id);
-            if let Some(queue) = queue.filter(|queue| queue.made_topic && queue.spec.exclusive.is_some()) {
-                report.exclusive.insert(queue.partition_group);
+        report.add_names(&image, true);
+        let mut has_security = image.security().changes > 0;
+
+        if let Some(controller) = controller {
+            match controller.unapplied_image().await {
+                Ok(Some(unapplied)) => {
+                    report.add_names(&unapplied, false);
+                    has_security |= unapplied.security().changes > 0;
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::warn!(id, %error, "the backup can get only the applied entries of this node's controller");
+                    report.replicas.entry(GroupId::CONTROLLER).and_modify(|replica| replica.log_end = None);
+                }
             }
         }
+        report.lacks_security = has_security && !has_secrets;
         tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
         Ok(report)
     }

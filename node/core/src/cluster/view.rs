@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use model::controller::{Duty, Partition, Topic};
+use model::controller::{Duty, Image, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 
 use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport};
@@ -136,6 +136,13 @@ impl Cluster {
     pub fn rafts(&self) -> Vec<raft::Group> {
         let partitions = self.router.locals();
         self.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
+    }
+
+    /// The replicas that `image` places on this node, which are not among the `running` and have not failed to open.
+    pub(crate) fn opening(&self, image: &Image, running: &[raft::Group]) -> BTreeSet<GroupId> {
+        let running: BTreeSet<GroupId> = running.iter().map(raft::Group::id).collect();
+        let placed = image.groups_of_node(self.node_id()).map(|(_, _, partition)| partition.group);
+        placed.filter(|group| !running.contains(group) && self.router.unopened(*group).is_none()).collect()
     }
 
     /// Bytes of appends admitted and not decided yet.
