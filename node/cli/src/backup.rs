@@ -13,10 +13,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use model::GroupId;
 use node_core::backup::{BackupFolder, Error, Manifest};
 use tokio::time::sleep;
 
-use super::http::NotAllowed;
+use super::http::{NotAllowed, NotCaughtUp};
 use super::{Admin, Output, output};
 use copy::OnLoss;
 use plan::Plan;
@@ -142,7 +143,10 @@ async fn begin(options: &Options) -> anyhow::Result<(Session, Plan)> {
         };
         session.end().await;
 
-        ensure!(!is_last && !error.is::<NotAllowed>(), "no backup was made: {error:#}{}", session.nodes.silent);
+        // A starting node catches up by itself, unless the controller has no majority.
+        let stays_behind = error.is::<NotCaughtUp>() && obstacles.contains_key(&GroupId::CONTROLLER);
+        let is_final = is_last || stays_behind || error.is::<NotAllowed>();
+        ensure!(!is_final, "no backup was made: {error:#}{}", session.nodes.silent);
         if attempt == 2 {
             output::note(format!("waiting: {}", format!("{error:#}").lines().next().unwrap_or_default()));
         }

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use harness::Servers;
 use harness::program::Program;
+use harness::{Servers, http};
 use serde_json::Value;
 
 use super::{ok, python, records, run, started};
@@ -69,6 +69,12 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
     assert!(left_out(&source, "last").contains(&"controller".to_owned()));
     assert_eq!(records(&restore(&source, "last").0, "orders").len(), 2);
     queues.finish();
+
+    source.node(1).kill();
+    source.start(1);
+    http::ask(source.nodes[0].admin(), "/livez");
+    let refused = run(&source, "backup cold --partial", "");
+    assert!(refused.code == 1 && refused.errors.contains("--token-file"), "{}", refused.errors);
 }
 
 /// The names that a backup's manifest gives for what it lacks.

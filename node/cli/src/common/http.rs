@@ -11,6 +11,7 @@ use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use node_admin::{INCOMPLETE, Problem};
+use node_core::access::AccessError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -19,6 +20,8 @@ use super::{credentials, output};
 use crate::client::connect_hint;
 
 const LOGIN_HINT: &str = "log in with --user, or with --token-file and the admin.token in a node's data folder";
+const TOKEN_HINT: &str = "until the node reaches a majority, it serves only its owner: on its machine, use \
+    --token-file with the admin.token in its data folder";
 /// The exit code of a list that may lack rows.
 const EXIT_INCOMPLETE: u8 = 3;
 const DEFAULT_PORT: u16 = 9640;
@@ -42,10 +45,16 @@ pub struct Response {
 #[error("{0}")]
 pub struct NotAllowed(String);
 
+/// The node has not reached a majority since its start, and so judges no login but a token.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotCaughtUp(String);
+
 impl Response {
     /// The body as JSON, if the status is 200.
     pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         ensure!(!matches!(self.status, 401 | 403), NotAllowed(failure(self.status, &self.body)));
+        ensure!(!is_unsure(self.status, &self.body), NotCaughtUp(failure(self.status, &self.body)));
         ensure!(self.status == 200, failure(self.status, &self.body));
         serde_json::from_str(&self.body).context("the answer is not the JSON that was expected")
     }
@@ -58,9 +67,15 @@ impl Response {
     }
 }
 
+/// Other refusals have the same status, so the words decide.
+fn is_unsure(status: u16, body: &str) -> bool {
+    status == 503 && body.contains(&AccessError::Unsure.to_string())
+}
+
 fn failure(status: u16, body: &str) -> String {
     match serde_json::from_str::<Problem>(body) {
         Ok(problem) if status == 401 => format!("{problem}\n{LOGIN_HINT}"),
+        Ok(problem) if is_unsure(status, body) => format!("{problem}\n{TOKEN_HINT}"),
         Ok(problem) => problem.to_string(),
         Err(_) => format!("HTTP status {status}: {}", body.trim()),
     }
