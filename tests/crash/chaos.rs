@@ -8,10 +8,10 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use harness::franz_go::Load;
+use harness::power::Forgetting;
 use harness::{Dice, Servers, binary, count, healed_within};
 
 use crate::faults::Fault;
-use crate::power::Forgetting;
 use crate::small_disk::SmallDisk;
 use crate::turn;
 

@@ -9,11 +9,11 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use harness::{count, healed_within, http};
+use harness::{count, healed_within, http, power};
 use tempfile::TempDir;
 
 use crate::chaos::World;
-use crate::{power, turn};
+use crate::turn;
 
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
 /// A node that reports damage and then neither exits nor becomes ready within this time counts as quarantined.

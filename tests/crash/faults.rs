@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use harness::{Way, Weather};
+use harness::{Way, Weather, power};
 
 use crate::chaos::World;
-use crate::{damage, full_disk, power};
+use crate::{damage, full_disk};
 
 const CUT: Weather = Weather { cut: true, delay: Duration::ZERO, jitter: Duration::ZERO };
 

@@ -4,11 +4,10 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use harness::{count, healed_within, http};
+use harness::{count, healed_within, http, power};
 use serde_json::Value;
 
 use crate::chaos::{SMALL, World};
-use crate::power;
 
 /// Half of the nodes' `storage.disk_free_bytes_min`.
 const LOW_KIB: u64 = 32 << 10;

@@ -13,6 +13,7 @@ pub mod ledger;
 pub mod load;
 pub mod nats;
 mod ports;
+pub mod power;
 pub mod program;
 mod proxy;
 pub mod redis;

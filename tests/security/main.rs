@@ -6,6 +6,7 @@ mod capture;
 mod certificates;
 mod closing;
 mod curl;
+mod disaster;
 mod flood;
 mod kafka;
 mod nats;

@@ -28,7 +28,7 @@ pub fn enter(node: &Server, name: &str) -> Result<Nats, String> {
     Nats::plain(node.nats())?.connect(login_of(name))
 }
 
-fn login_of(name: &str) -> Value {
+pub fn login_of(name: &str) -> Value {
     json!({"user": name, "pass": password_of(name.rsplit(':').next().unwrap_or(name))})
 }
 
