@@ -16,6 +16,7 @@ use super::frame::Frame;
 use crate::Group;
 use crate::log_store::{failed, settled};
 use crate::machine::Machine;
+use crate::published::State;
 use crate::snapshot::{checkpoint, image_codec};
 use crate::types::{Position, invalid, log_id};
 
@@ -51,8 +52,16 @@ pub struct LogEnd {
 enum Content {
     /// The encoded state of a controller or coordinator.
     State { term: u64, data: Bytes },
-    /// A partition's log, from the checkpoint that replaces its purged part.
-    Log { base: Option<u64>, _pin: Arc<()> },
+    /// A partition's log, from the checkpoint that replaces its purged part. `is_catching_up`: the replica has
+    /// installed that checkpoint, and has yet to apply the entries that delete or move the records before it.
+    Log { base: Option<u64>, is_catching_up: bool, _pin: Arc<()> },
+}
+
+impl Content {
+    fn log(state: &State) -> Self {
+        let is_catching_up = matches!(&state.machine, Machine::Partition(log) if log.clean().missing.is_some());
+        Self::Log { base: state.checkpoints.base(), is_catching_up, _pin: state.checkpoints.pin() }
+    }
 }
 
 impl Cut {
@@ -63,7 +72,7 @@ impl Cut {
         let last = state.last.as_ref().map_or(Position { term: 0, index: 0 }, Position::from);
         let content = match state.machine.encode_whole() {
             Some(data) => Content::State { term: last.term, data },
-            None => Content::Log { base: state.checkpoints.base(), _pin: state.checkpoints.pin() },
+            None => Content::log(&state),
         };
         drop(state);
 
@@ -97,7 +106,7 @@ impl Cut {
             return None;
         }
 
-        let content = Content::Log { base, _pin: state.checkpoints.pin() };
+        let content = Content::log(&state);
         Some(Self { group: group.clone(), last: *indexes.end(), log_end: None, hides_security: false, content })
     }
 
@@ -184,10 +193,12 @@ impl Cut {
                 Ok(data.map(|data| frame(at, data)))
             }
             Content::Log { base: None, .. } => Ok(None),
-            Content::Log { base: Some(base), .. } => {
+            Content::Log { base: Some(base), is_catching_up, .. } => {
+                // A checkpoint that lacks records is installed only if a later entry is said to make up for them.
+                let covered = if *is_catching_up { self.last.max(base + 1) } else { self.last };
                 // The checkpoint's rows may still be queued.
                 settled(self.group.writer()).await?;
-                let read = checkpoint::read(self.group.reader(), self.group.id(), *base, self.last)?;
+                let read = checkpoint::read(self.group.reader(), self.group.id(), *base, covered)?;
                 Ok(read.meta.last_log_id.map(|last| frame(Position::from(&last), read.snapshot)))
             }
         }

@@ -72,6 +72,9 @@ impl Restore {
             }
         }
         self.append(writer, &machine, run).await?;
+        if let Some(frame) = new_log_start(&machine) {
+            self.append(writer, &machine, vec![frame]).await?;
+        }
         let last = machine.published().last().ok_or_else(|| invalid("copy", "it is empty"))?;
         log.save_committed(Some(last)).await?;
 
@@ -106,4 +109,18 @@ impl Restore {
         }
         machine.apply_run(entries.into_iter().map(|entry| (entry, None)).collect())
     }
+}
+
+/// The copy of a replica that was catching up lacks the records before its checkpoint. Returns the entry that deletes
+/// them, without which the restored replica would contradict itself and be quarantined.
+fn new_log_start(machine: &StateMachine) -> Option<Frame> {
+    let published = machine.published();
+    let last = published.last()?;
+    let first_held = published.with_checkpoints(|log, checkpoints| {
+        let base = checkpoints.marks().find(|mark| Some(mark.index) == checkpoints.base())?;
+        (!log.is_covered_by(base)).then_some(base.next_offset)
+    })??;
+
+    let data = Payload::log_start(0, first_held).parts().cloned().collect::<Vec<_>>().concat().into();
+    Some(Frame { is_snapshot: false, term: last.leader_id.term, index: last.index + 1, data })
 }

@@ -265,6 +265,31 @@ async fn a_backup_pauses_acknowledgements_and_holds_the_purge_until_it_is_read()
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(purged(&cluster, &[1, 2, 3]).await > base);
 
+    let (_other, restored) = restored(&bytes, u64::MAX).await;
+    fill(&restored, 100..101).await;
+    let space = restored.space().unwrap();
+    assert!(space.log_start == 30 && space.checkpoints > 3, "{space:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_of_a_replica_that_was_catching_up_begins_with_its_checkpoint() {
+    let (cluster, leader) = cluster().await;
+    let group = cluster.group(leader);
+    fill(&group, 0..100).await;
+    cut(&group, 30).await;
+    let base = purged(&cluster, &[1, 2, 3]).await;
+    let (backup, _) = Cut::take(&group).await;
+    let bytes = backup.read(base, usize::MAX).await.unwrap();
+
+    // The copy ends long before the entry that deletes the first records.
+    let (_other, restored) = restored(&bytes, base + 5).await;
+    let space = restored.space().unwrap();
+    assert!(space.log_start > 0 && space.next_offset == space.log_start + 5, "{space:?}");
+    assert!(restored.partition(|log| log.place(space.log_start)).flatten().is_some());
+}
+
+/// A new cluster of one node, and its leading replica, from the frames in `bytes` up to index `last`.
+async fn restored(mut bytes: &[u8], last: u64) -> (Cluster, Group) {
     let mut other = Cluster::new(0, 0, Kind::Partition).await;
     other.disks.insert(7, SimDisk::new(7));
     let (writer, reader) = storage::open(other.disks[&7].open(), storage::Options::default()).unwrap();
@@ -275,12 +300,10 @@ async fn a_backup_pauses_acknowledgements_and_holds_the_purge_until_it_is_read()
         voters: [replica(7)].into(),
         segment: SEGMENT,
     };
-    let mut bytes = &bytes[..];
-    restore.write(&writer, &reader, &mut std::iter::from_fn(|| Frame::read(&mut bytes).transpose())).await.unwrap();
+    let frames = std::iter::from_fn(|| Frame::read(&mut bytes).unwrap());
+    restore.write(&writer, &reader, &mut frames.take_while(|frame| frame.index <= last).map(Ok)).await.unwrap();
     other.crash(7, 0).await;
     let restored = other.restart(7).await;
     other.leader().await;
-    fill(&restored, 100..101).await;
-    let space = restored.space().unwrap();
-    assert!(space.log_start == 30 && space.checkpoints > 3, "{space:?}");
+    (other, restored)
 }
