@@ -1,5 +1,6 @@
 //! Queues through `Queues`: any node is a gateway to any queue, whoever leads it.
 mod history;
+mod order;
 mod verbs;
 
 use std::collections::BTreeSet;
@@ -30,6 +31,7 @@ pub fn message(text: &str) -> Message {
         exchange: ShortStr::default(),
         routing_key: ShortStr::shortened("größe"),
         properties: Properties::default().to_raw(),
+        key: None,
         body: Bytes::copy_from_slice(text.as_bytes()),
         new_deaths: None,
         blind_keys: Vec::new(),

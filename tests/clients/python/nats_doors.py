@@ -82,7 +82,31 @@ async def bound_queue() -> int:
     method, properties, body = next(amqp.consume(name, inactivity_timeout=PATIENCE_S))
     expect("by AMQP", (method.routing_key, properties.headers["tenant"], body), (f"{name}.eu", "ch", b"from nats"))
     amqp.connection.close()
+    expect("the key", consume(name, 1)[0].key().decode(), f"{name}.eu")
     return 1
+
+
+async def routed_subjects() -> int:
+    """What an exchange routes into a stream has its routing key as subject, and is ordered by that."""
+    js, amqp, queue = await jetstream(0), channel(), unique("rejecting")
+    name = await new_stream(js, "routed")
+    for body in ("a1", "a2"):
+        amqp.basic_publish("amq.nats", f"{name}.a", body, mandatory=True)
+    rules = {"x-dead-letter-exchange": "amq.nats", "x-dead-letter-routing-key": f"{name}.dead"}
+    amqp.queue_declare(queue, durable=True, arguments=rules)
+    producer = Producer(KAFKA)
+    producer.produce(queue, "rejected", "ann")
+    expect("unsent by Kafka", producer.flush(PATIENCE_S), 0)
+    method, _, _ = next(amqp.consume(queue, inactivity_timeout=PATIENCE_S))
+    amqp.basic_reject(method.delivery_tag, requeue=False)
+    amqp.connection.close()
+
+    config = ConsumerConfig(ack_wait=600, metadata={"flotilla.ordered.by": "subject"})
+    worker = await js.pull_subscribe(f"{name}.>", "billing", name, config)
+    for wanted in ((f"{name}.a", b"a1"), (f"{name}.dead", b"rejected")):
+        [message] = await worker.fetch(1, PATIENCE_S)
+        expect("the message", (message.subject, message.data), wanted)
+    return 2
 
 
 async def foreign_logs() -> int:
@@ -337,4 +361,4 @@ async def drained_node() -> int:
 if __name__ == "__main__":
     bad_input = (refused_fields, odd_requests, borrowed_voices, broken_frames, slow_subscriber)
     consumers = (cursor, heartbeats, wider_filter, purged_while_pending, age_spares_pins)
-    run("nats-doors", four_protocols, bound_queue, foreign_logs, *consumers, *bad_input, drained_node)
+    run("nats-doors", four_protocols, bound_queue, routed_subjects, foreign_logs, *consumers, *bad_input, drained_node)

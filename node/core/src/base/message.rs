@@ -43,6 +43,8 @@ pub struct Content {
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
     pub properties: RawProperties,
+    /// The key of its record, which every copy keeps. An AMQP publisher gives none.
+    pub key: Option<Bytes>,
     pub body: Bytes,
     /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
     pub new_deaths: Option<usize>,
@@ -74,7 +76,7 @@ impl Content {
         headers.extend(self.blind_keys.iter().map(|key| (BLIND_KEY, Some(&**key))));
         headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
         let mut batch = marked(BatchBuilder::new(Compression::None));
-        batch.push_with_headers(timestamp_ms, None, Some(&self.body), &headers);
+        batch.push_with_headers(timestamp_ms, self.key.as_deref(), Some(&self.body), &headers);
         batch.build()
     }
 
@@ -95,6 +97,7 @@ impl Content {
             routing_key: short(ROUTING_KEY).unwrap_or_else(|| ShortStr::shortened(queue)),
             new_deaths: header(NEW_DEATHS).and_then(|new| std::str::from_utf8(&new).ok()?.parse().ok()),
             properties: properties.unwrap_or_else(|| foreign_properties(&record)),
+            key: record.key,
             body: record.value.unwrap_or_default(),
         }
     }

@@ -6,21 +6,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use model::GroupId;
-use model::controller::topology::Queue;
+use model::controller::topology::{Origin, Queue};
 use model::cursor::ackset::keys::{Read, Wanted};
 use model::limits::KEY_WINDOWS_MAX;
 use model::stream::OrderedBy;
 use wire::kafka::batch::Record;
 
-use super::Cursors;
 use super::page::PAGE_BYTES;
+use super::{Cursors, Handle};
 use crate::base::Error;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{REDIS_VALUE, ROUTING_KEY, view};
 use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 use crate::peer::tools::HotKey;
-use crate::router::LocalPartition;
 
 /// One window's part of the node's budget, until it is dropped.
 pub(super) struct Share {
@@ -50,13 +49,8 @@ impl Cursors {
     }
 
     /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
-    pub(super) async fn read_keys(
-        &self,
-        local: &LocalPartition,
-        by: &OrderedBy,
-        wanted: Wanted,
-    ) -> Result<Read, Error> {
-        let found = self.records(local, &wanted.offsets, PAGE_BYTES).await?;
+    pub(super) async fn read_keys(&self, handle: &Handle, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
+        let found = self.records(&handle.local, &wanted.offsets, PAGE_BYTES).await?;
         let mut unpacker = Unpacker::default();
         let mut last_base = None;
 
@@ -67,7 +61,7 @@ impl Cursors {
             if offset >= found.upto || (begins_batch && unpacker.is_spent()) {
                 return Ok(Read { keys, upto: wanted.upto.min(offset) });
             }
-            let key = batch.and_then(|(_, batch)| key_of(unpacker.record(batch, offset)?, by));
+            let key = batch.and_then(|(_, batch)| key_of(unpacker.record(batch, offset)?, by, &handle.queue));
             keys.push((offset, key.as_deref().map(hash)));
         }
         Ok(Read { keys, upto: wanted.upto })
@@ -85,14 +79,16 @@ impl Cursors {
         let Some(((offset, messages), by)) = hot.zip(handle.queue.spec.ordered_by()) else { return Ok(None) };
 
         let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(RemoteError::failed)?;
-        let key = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, &by));
+        let key = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, &by, &handle.queue));
         Ok(key.map(|key| HotKey { key: view::brief_text(&key), messages: messages as u64 }))
     }
 }
 
-fn key_of(record: Record, by: &OrderedBy) -> Option<Bytes> {
+fn key_of(record: Record, by: &OrderedBy, queue: &Queue) -> Option<Bytes> {
     let header = |name: &[u8]| record.headers.clone().find(|header| header.key == name)?.value;
     match by {
+        // The subject of a message that came over AMQP is its routing key.
+        OrderedBy::Key if record.key.is_none() && queue.spec.stream == Some(Origin::Nats) => header(ROUTING_KEY),
         OrderedBy::Key => record.key,
         OrderedBy::RoutingKey => header(ROUTING_KEY),
         OrderedBy::Header(name) => match header(name.as_bytes()) {

@@ -7,6 +7,7 @@ mod of_queue;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::GroupId;
 use model::cursor::ackset::{AckSet, Command, CursorId, Sending};
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
@@ -45,8 +46,8 @@ pub(super) trait Outbox {
     /// Where the dead message at `offset` goes; `None` if that cannot be decided now.
     fn targets(&mut self, batch: &Bytes, offset: i64) -> impl Future<Output = Option<Vec<CursorId>>> + Send;
 
-    /// The dead message as its targets get it; `None` if it cannot be read.
-    fn letter(&self, batch: &Bytes, offset: i64) -> Option<(Bytes, PublishOptions)>;
+    /// The dead message as the log of `target` gets it; `None` if it cannot be read.
+    fn letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)>;
 }
 
 impl Cursors {
@@ -95,7 +96,7 @@ impl Cursors {
         sendings: &[Sending],
         round: &mut Round,
     ) {
-        let Some((letters, batches)) = self.letters(handle, outbox, sendings).await else {
+        let Some((letters, batches)) = self.letters(handle, outbox, target.group, sendings).await else {
             round.failed = true;
             return;
         };
@@ -137,6 +138,7 @@ impl Cursors {
         &self,
         handle: &Handle,
         outbox: &(impl Outbox + Sync),
+        target: GroupId,
         sendings: &[Sending],
     ) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
         let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
@@ -148,7 +150,8 @@ impl Cursors {
         let mut batches = Vec::new();
         // A later letter is not sent before an earlier one.
         for sending in sendings.iter().take_while(|sending| sending.offset < found.upto) {
-            let letter = found.batches.get(&sending.offset).and_then(|(_, batch)| outbox.letter(batch, sending.offset));
+            let letter =
+                found.batches.get(&sending.offset).and_then(|(_, batch)| outbox.letter(batch, sending.offset, target));
             let Some((batch, options)) = letter else { break };
             letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
             batches.push(batch);

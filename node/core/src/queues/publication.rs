@@ -150,7 +150,7 @@ impl Queues {
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
         let mut content =
-            Content { exchange, routing_key, properties: request.properties, body, new_deaths, blind_keys };
+            Content { exchange, routing_key, properties: request.properties, key: None, body, new_deaths, blind_keys };
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);
         if wants_reply || had_blind_copies {

@@ -300,6 +300,7 @@ impl SubjectSession {
             routing_key: ShortStr::shortened(message.subject),
             properties: Properties { headers: table.build().ok().filter(|it| !it.is_empty()), ..Properties::default() }
                 .to_raw(),
+            key: Some(Bytes::copy_from_slice(message.subject.as_bytes())),
             body: Bytes::copy_from_slice(message.payload),
             new_deaths: None,
             blind_keys: Vec::new(),

@@ -57,6 +57,7 @@ impl Content {
             exchange: ShortStr::shortened(exchange),
             routing_key: routing_key.map_or_else(|| self.routing_key.clone(), ShortStr::shortened),
             properties: properties.to_raw(),
+            key: self.key.clone(),
             body: self.body.clone(),
             new_deaths,
             blind_keys: if routing_key.is_some() { Vec::new() } else { self.blind_keys.clone() },

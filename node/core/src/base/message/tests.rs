@@ -16,7 +16,15 @@ pub(super) fn with_headers(headers: TableBuilder) -> Content {
         Properties { headers, delivery_mode: Some(2), expiration: Some(short("500")), ..Default::default() };
     let body = Bytes::from_static(b"hello");
     let (exchange, routing_key) = (short("orders"), short("eu.new"));
-    Content { exchange, routing_key, properties: properties.to_raw(), body, new_deaths: None, blind_keys: Vec::new() }
+    Content {
+        exchange,
+        routing_key,
+        properties: properties.to_raw(),
+        key: None,
+        body,
+        new_deaths: None,
+        blind_keys: Vec::new(),
+    }
 }
 
 fn record_of(batch: &Bytes) -> Record {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use model::GroupId;
 use model::controller::{Image, Topic};
 use model::cursor::ackset::{AckSet, CursorId};
 use model::stream::{Change, Command, Cursor, CursorRef};
@@ -65,7 +66,7 @@ impl Outbox for OfNamed<'_> {
         self.target()
     }
 
-    fn letter(&self, batch: &Bytes, offset: i64) -> Option<(Bytes, PublishOptions)> {
+    fn letter(&self, batch: &Bytes, offset: i64, _: GroupId) -> Option<(Bytes, PublishOptions)> {
         let record = record(batch, offset)?;
         let placement = self.handle.local.placement();
         let (group, limit) = self.cursor(|cursor| (cursor.name().to_owned(), cursor.rules().delivery_limit))?;

@@ -3,7 +3,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use model::controller::topology::Queue;
+use model::GroupId;
+use model::controller::topology::{Origin, Queue};
 use model::cursor::ackset::{AckSet, CursorId};
 use model::limits::DEAD_TARGETS_MAX;
 use tokio::time::sleep;
@@ -39,17 +40,26 @@ impl Outbox for OfQueue<'_> {
         }
 
         let further = targets.split_off(targets.len().min(DEAD_TARGETS_MAX));
-        if !further.is_empty() {
-            self.publish(batch, offset, &further).await;
-        }
+        let (with_subjects, others): (Vec<_>, Vec<_>) =
+            further.into_iter().partition(|target| target.spec.stream == Some(Origin::Nats));
+        self.publish(batch, offset, &with_subjects).await;
+        self.publish(batch, offset, &others).await;
         Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
     }
 
-    fn letter(&self, batch: &Bytes, offset: i64) -> Option<(Bytes, PublishOptions)> {
+    fn letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
         let (content, death) = self.dead(batch, offset)?;
         let rules = self.handle.rules();
         let exchange = rules.dead_letter_exchange.as_deref().unwrap_or_default();
-        let letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
+        let mut letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
+
+        // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
+        let image = self.cursors.image();
+        let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
+        if queue.is_some_and(|queue| queue.spec.stream == Some(Origin::Nats)) {
+            letter.key = None;
+        }
+
         let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
         Some((letter.to_batch(death.at_ms).ok()?, options))
     }
@@ -70,9 +80,10 @@ impl OfQueue<'_> {
         self.topology.route_letter(&self.handle.queue, &self.handle.rules(), &death, &content)
     }
 
-    /// Publishes a dead letter to the targets that the outbox has no room for. A new leader may do so again.
+    /// Publishes a dead letter to targets of one kind that the outbox has no room for. A new leader may do so again.
     async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
-        let Some((batch, options)) = self.letter(batch, offset) else { return };
+        let Some(first) = targets.first() else { return };
+        let Some((batch, options)) = self.letter(batch, offset, first.partition_group) else { return };
         let message = Message { batch, options, unconfirmed: true };
         let sent = targets.iter().map(async |target| {
             let publish = || self.cursors.publish_to(Permit::node(target.clone()), message.clone());

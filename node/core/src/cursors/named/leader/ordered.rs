@@ -133,7 +133,7 @@ impl Cursors {
         })?;
 
         if let Some(((by, wanted), window)) = next.zip(windows.of(which)) {
-            window.learn(self.read_keys(&handle.local, &by, wanted).await.map_err(|_| CallError::Retry)?);
+            window.learn(self.read_keys(handle, &by, wanted).await.map_err(|_| CallError::Retry)?);
         }
         Ok(())
     }

@@ -71,9 +71,9 @@ impl Leader {
         keys.allow(ahead.budget.spare);
         if let Some((wanted, by)) = wanted.and_then(|wanted| Some((wanted, self.handle.queue.spec.ordered_by()?))) {
             let cursors = self.cursors.clone();
-            let local = self.handle.local.clone();
+            let handle = self.handle.clone();
             ahead.reading = Some(Box::pin(async move {
-                let read = cursors.read_keys(&local, &by, wanted).await.ok();
+                let read = cursors.read_keys(&handle, &by, wanted).await.ok();
                 if read.is_none() {
                     sleep(AGAIN).await;
                 }

@@ -1,0 +1,65 @@
+//! Order by key in queues: what keeps a message's key, and what holds up other keys.
+use std::sync::Arc;
+
+use crate::queues::{Consumer, content, declare, text};
+use crate::support::node::{Node, produce, produced, start, until};
+use model::controller::topology::{Arguments, Queue, QueueSpec};
+use model::cursor::ackset::{Reason, Verdict};
+use model::exchange::{ArgValue, Args};
+use node::access::{Caller, Permit};
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+
+async fn declare_ordered(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
+    let declared = Args::from([("x-ordered-by".to_owned(), ArgValue::Bytes(b"key".to_vec()))]);
+    let spec = QueueSpec { durable: true, arguments, declared: Some(declared), ..QueueSpec::default() };
+    let queues = &node.rooms().queues;
+    let queue = until("the controller", || async {
+        queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
+    })
+    .await;
+    until("an open queue", || async { queues.cursors().counts(&queue).await.ok() }).await;
+    queue
+}
+
+/// Writes one batch as a Kafka client. The key of each record is the first letter of its value.
+async fn produce_keyed(node: &Node, queue: &Queue, values: &[&str]) {
+    let mut batch = BatchBuilder::new(Compression::None);
+    for value in values.iter().map(|value| value.as_bytes()) {
+        batch.push(1, Some(&value[..1]), Some(value));
+    }
+    let request = produce(&queue.name, 0, batch.build().expect("a valid batch"));
+    let response = node.client().await.call(9, &request).await;
+    assert_eq!(produced(&response).error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_and_redriven_messages_keep_their_key() {
+    let node = start().await;
+    let rooms = node.rooms();
+    let failed = declare(rooms, "failed", Arguments::default()).await;
+    let arguments = Arguments {
+        dead_letter_exchange: Some(String::new()),
+        dead_letter_routing_key: Some(failed.name.clone()),
+        ..Arguments::default()
+    };
+    let accounts = declare_ordered(&node, "accounts", arguments).await;
+    produce_keyed(&node, &accounts, &["a1", "a2"]).await;
+
+    let mut consumer = Consumer::of(rooms, &accounts, 10).await;
+    for _ in 0..2 {
+        let delivered = consumer.next().await;
+        consumer.settle(&delivered, Verdict::Reject(Reason::Rejected));
+    }
+    until("both letters", || async { rooms.queues.cursors().counts(&failed).await.ok().filter(|it| it.ready == 2) })
+        .await;
+    let redriven = rooms.queues.redrive(&Caller::owner(), &Permit::node(failed.clone()), None, 2, None).await;
+    assert_eq!(redriven.expect("a redrive").moved, 2);
+
+    let first = consumer.next().await;
+    assert_eq!(text(&first), "a1");
+    assert_eq!(content(&first).key.as_deref(), Some(&b"a"[..]));
+    consumer.hears_nothing().await;
+    consumer.settle(&first, Verdict::Accept);
+    assert_eq!(text(&consumer.next().await), "a2");
+}
