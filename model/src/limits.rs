@@ -181,6 +181,8 @@ pub const QUEUE_HELD_MAX: usize = 500_000;
 /// that a node leads.
 pub const KEY_WINDOW_MAX: usize = 64 * 1024;
 pub const KEY_WINDOWS_MAX: usize = 16 * KEY_WINDOW_MAX;
+/// The further places that the windows of a node have for delayed messages, so that those hold up no other key.
+pub const KEY_EXEMPT_MAX: usize = 32 * KEY_WINDOW_MAX;
 /// The messages that a window may have when the node's budget is spent, so that no cursor stops another.
 pub const KEY_WINDOW_MIN: usize = 64;
 /// The keys that a window reads at a time.

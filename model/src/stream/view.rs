@@ -192,6 +192,11 @@ impl Cursor {
         self.owners.offsets.contains(offset)
     }
 
+    /// The number of pending messages.
+    pub fn owned_count(&self) -> usize {
+        self.owners.by_id.len()
+    }
+
     pub fn owner(&self, id: Id) -> Option<&Owner> {
         self.owners.by_id.get(&id)
     }

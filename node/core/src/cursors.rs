@@ -86,8 +86,9 @@ struct Inner {
     links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
     leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
     times: Mutex<named::report::Times>,
-    /// The messages in all windows of order by key.
+    /// The places in all windows of order by key, and the further ones for delayed messages.
     keys_known: Arc<AtomicUsize>,
+    keys_exempt: Arc<AtomicUsize>,
     lines: named::gateway::lines::Lines,
     offers: watch::Sender<Offers>,
     work: mpsc::UnboundedSender<Work>,
@@ -112,6 +113,7 @@ impl Cursors {
             links: Mutex::default(),
             leaders: Mutex::default(),
             keys_known: Arc::default(),
+            keys_exempt: Arc::default(),
             times: Mutex::default(),
             lines: named::gateway::lines::Lines::default(),
             offers: watch::Sender::default(),

@@ -1,12 +1,15 @@
 //! Order by key in queues: what keeps a message's key, and what holds up other keys.
 use std::sync::Arc;
 
-use crate::queues::{Consumer, content, declare, text};
+use crate::queues::{Consumer, content, declare, says, text};
 use crate::support::node::{Node, produce, produced, start, until};
+use futures::future::join_all;
 use model::controller::topology::{Arguments, Queue, QueueSpec};
 use model::cursor::ackset::{Reason, Verdict};
 use model::exchange::{ArgValue, Args};
+use model::limits::{KEY_READ_MAX, KEY_WINDOW_MAX};
 use node::access::{Caller, Permit};
+use node::queues::PublishOptions;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
@@ -62,4 +65,22 @@ async fn dead_letters_and_redriven_messages_keep_their_key() {
     consumer.hears_nothing().await;
     consumer.settle(&first, Verdict::Accept);
     assert_eq!(text(&consumer.next().await), "a2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: slow"]
+async fn more_delayed_messages_than_a_window_has_places_stop_no_other_key() {
+    let node = start().await;
+    let rooms = node.rooms();
+    let queue = declare_ordered(&node, "mail", Arguments::default()).await;
+    let tomorrow = PublishOptions { delay_ms: Some(86_400_000), ..PublishOptions::default() };
+    for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
+        let publish = |_| rooms.queues.cursors().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
+        let outcomes = join_all((0..KEY_READ_MAX).map(publish)).await;
+        assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    }
+
+    produce_keyed(&node, &queue, &["now"]).await;
+    let mut consumer = Consumer::of(rooms, &queue, 1).await;
+    assert_eq!(text(&consumer.next().await), "now");
 }

@@ -61,6 +61,8 @@ pub struct Window {
     floor: i64,
     /// The messages that the node's budget lets the window add.
     spare: usize,
+    /// The places that count against neither the window's bound nor `spare`: see [`Window::exempt`].
+    exempt: usize,
 }
 
 impl Window {
@@ -69,9 +71,16 @@ impl Window {
         Self { unknown: held.into_iter().collect(), ..Self::default() }
     }
 
-    /// The number of messages in the window.
+    /// The number of messages in the window, less the exempt places.
     pub fn size(&self) -> usize {
-        self.places.len()
+        self.places.len().saturating_sub(self.exempt)
+    }
+
+    /// Exempts a place for each of the cursor's `delayed` messages, up to `spare` more places, and returns the total.
+    /// A place stays exempt when its message comes due, since its memory is not free until the window shrinks.
+    pub fn exempt(&mut self, delayed: usize, spare: usize) -> usize {
+        self.exempt = delayed.clamp(self.exempt, self.exempt.saturating_add(spare)).min(self.places.len());
+        self.exempt
     }
 
     /// Lets the window add up to `spare` messages. It may always grow to [`KEY_WINDOW_MIN`].
@@ -141,9 +150,10 @@ impl Window {
     /// Up to `count` messages that may be delivered at `now`, ascending. Asks only for their status, and for that of
     /// the messages that have changed.
     pub fn free(&mut self, count: usize, now: i64, status: impl Fn(i64) -> Status) -> Vec<i64> {
-        self.changed.extend(self.delayed.reached(now, usize::MAX));
         let mut free: Vec<i64> = Vec::new();
         while free.len() < count {
+            // A million messages may come due at once, and checking them all would stall the log.
+            self.changed.extend(self.delayed.reached(now, KEY_WINDOW_MAX.saturating_sub(self.free.len())));
             while let Some(offset) = self.changed.pop_first() {
                 self.check(offset, status(offset));
             }

@@ -129,6 +129,11 @@ impl AckSet {
         }
     }
 
+    /// How many messages have a due time. Some of these times may be in the past.
+    pub fn due_count(&self) -> usize {
+        self.due.count()
+    }
+
     /// The earliest due time, ms since 1970. It may be in the past.
     pub fn due_at(&self) -> Option<i64> {
         self.due.earliest()

@@ -1,5 +1,5 @@
 //! The look-ahead of order by key, for queues and named cursors alike: reads records, and hashes their keys for a
-//! window. Bounded: the windows of a node share `KEY_WINDOWS_MAX`, and each reads a page at a time.
+//! window. Bounded: the windows of a node share `KEY_WINDOWS_MAX` and `KEY_EXEMPT_MAX`; each reads a page at a time.
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use model::GroupId;
 use model::controller::topology::{Origin, Queue};
-use model::cursor::ackset::keys::{Read, Wanted};
-use model::limits::KEY_WINDOWS_MAX;
+use model::cursor::ackset::keys::{Read, Wanted, Window};
+use model::limits::{KEY_EXEMPT_MAX, KEY_WINDOWS_MAX};
 use model::stream::OrderedBy;
 use wire::kafka::batch::Record;
 
@@ -21,23 +21,43 @@ use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 use crate::peer::tools::HotKey;
 
-/// One window's part of the node's budget, until it is dropped.
+/// One window's share of the node's budgets, until it is dropped.
 pub(super) struct Share {
-    all: Arc<AtomicUsize>,
-    own: usize,
+    places: Portion,
+    exempt: Portion,
 }
 
 impl Share {
     /// Counts `messages` for this window, and returns how many the node has left.
     pub(super) fn count(&mut self, messages: usize) -> usize {
-        self.all.fetch_add(messages, Ordering::Relaxed);
-        let all = self.all.fetch_sub(self.own, Ordering::Relaxed) - self.own;
-        self.own = messages;
-        KEY_WINDOWS_MAX.saturating_sub(all)
+        self.places.count(messages)
+    }
+
+    /// Makes room in the window for the cursor's `delayed` messages, as far as the node has any.
+    pub(super) fn exempt(&mut self, window: &mut Window, delayed: usize) {
+        let spare = self.exempt.count(self.exempt.own);
+        self.exempt.count(window.exempt(delayed, spare));
     }
 }
 
-impl Drop for Share {
+/// What one window takes of a budget of `max` places.
+struct Portion {
+    all: Arc<AtomicUsize>,
+    own: usize,
+    max: usize,
+}
+
+impl Portion {
+    /// Returns how many places are left.
+    fn count(&mut self, messages: usize) -> usize {
+        self.all.fetch_add(messages, Ordering::Relaxed);
+        let all = self.all.fetch_sub(self.own, Ordering::Relaxed) - self.own;
+        self.own = messages;
+        self.max.saturating_sub(all)
+    }
+}
+
+impl Drop for Portion {
     fn drop(&mut self) {
         self.count(0);
     }
@@ -45,7 +65,10 @@ impl Drop for Share {
 
 impl Cursors {
     pub(super) fn key_share(&self) -> Share {
-        Share { all: self.0.keys_known.clone(), own: 0 }
+        Share {
+            places: Portion { all: self.0.keys_known.clone(), own: 0, max: KEY_WINDOWS_MAX },
+            exempt: Portion { all: self.0.keys_exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
+        }
     }
 
     /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
@@ -112,7 +135,7 @@ mod tests {
     #[test]
     fn windows_share_one_budget_and_give_it_back() {
         let all = Arc::new(AtomicUsize::new(0));
-        let [mut one, mut other] = [0, 0].map(|own| Share { all: all.clone(), own });
+        let [mut one, mut other] = [0, 0].map(|own| Portion { all: all.clone(), own, max: KEY_WINDOWS_MAX });
         assert_eq!(one.count(KEY_WINDOWS_MAX - 10), 10);
         assert_eq!([other.count(64), other.count(4)], [0, 6]);
         drop(one);

@@ -61,9 +61,11 @@ impl Plain {
     }
 
     fn fill(&self, window: &mut Window) -> Vec<i64> {
+        let delayed = (0..self.end()).filter(|offset| matches!(self.status(*offset), Status::Delayed(_))).count();
         self.ask(window);
         while window.can_read(self.end()) {
             window.learn(self.read(window, usize::MAX));
+            window.exempt(delayed, usize::MAX);
             self.ask(window);
         }
         self.ask(window)
@@ -86,6 +88,32 @@ fn a_hot_key_fills_the_window_and_is_named() {
     window.follow(floor);
     assert_eq!(plain.fill(&mut window), [floor, KEY_WINDOW_MAX as i64]);
     assert_eq!(window.hot_key(plain.end()), None);
+}
+
+#[test]
+fn delayed_messages_block_only_their_own_keys() {
+    let delayed = KEY_WINDOW_MAX as i64 + 1;
+    let mut plain = Plain::of((0..delayed as u64).chain([0, u64::from(u32::MAX)]));
+    (0..delayed).for_each(|offset| plain.set(offset, Status::Delayed(1)));
+    let mut window = roomy();
+    assert_eq!(plain.fill(&mut window), [delayed + 1]);
+
+    plain.now = 1;
+    assert_eq!(window.free(2, plain.now, |offset| plain.status(offset)), [0, 1]);
+    assert_eq!(window.free.len(), KEY_WINDOW_MAX, "the other due messages are checked later");
+}
+
+#[test]
+fn places_are_exempt_within_a_budget_and_until_the_window_shrinks() {
+    let mut plain = Plain::of(0..10);
+    let mut window = roomy();
+    plain.fill(&mut window);
+    assert_eq!([window.exempt(8, 5), window.exempt(8, 5), window.exempt(0, 0)], [5, 8, 8]);
+    assert_eq!(window.size(), 2);
+
+    (0..7).for_each(|offset| plain.set(offset, Status::Over));
+    plain.ask(&mut window);
+    assert_eq!(window.exempt(0, 0), 3);
 }
 
 #[test]

@@ -125,6 +125,8 @@ impl Cursors {
             *used = Instant::now();
 
             let is_short = free(window, cursor, machine, count).len() < count;
+            // A message that waits for its retry is pending.
+            share.exempt(window, cursor.owned_count());
             window.allow(share.count(window.size()));
             let wanted =
                 (is_short && window.can_read(machine.next_offset())).then(|| wanted(window, cursor, machine))?;

@@ -57,6 +57,7 @@ impl Leader {
         let ahead = self.background.ahead.get_or_insert_with(share);
         let dispatch = self.deliveries.dispatch();
         let wanted = self.handle.cursor(|cursor| {
+            ahead.share.exempt(dispatch.keys()?, cursor.due_count());
             let needs_keys = dispatch.needs_keys(cursor, now.wall);
             let end = cursor.state().next;
             dispatch.keys().filter(|_| needs_keys).map(|keys| keys.wanted(end, |from| cursor.pinned(from, end)))
