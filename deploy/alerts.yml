@@ -113,6 +113,13 @@ groups:
         annotations:
           summary: "{{ $value }} nodes keep standing still, so failovers wait longer. `flotilla cluster health` names them: give them processor time, or raise raft.node_dead_after on all nodes."
           runbook: docs/runbook.md#leaders-keep-changing
+      - alert: BoundReached
+        expr: flotilla:findings{kind="bound_reached"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A bound stops the work of a queue or a named cursor, as when hot keys fill the look-ahead of order by key. `flotilla cluster health` names it, and says what to do."
+          runbook: docs/runbook.md#a-bound-stops-a-queue
       - alert: QuarantinedReplica
         expr: sum by (cluster_id) (flotilla_quarantined_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m

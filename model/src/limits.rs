@@ -185,6 +185,8 @@ pub const KEY_WINDOWS_MAX: usize = 16 * KEY_WINDOW_MAX;
 pub const KEY_EXEMPT_MAX: usize = 32 * KEY_WINDOW_MAX;
 /// The messages that a window may have when the node's budget is spent, so that no cursor stops another.
 pub const KEY_WINDOW_MIN: usize = 64;
+/// The keys that a warning names of a full window. Each costs a read of the log.
+pub const HOT_KEYS_MAX: usize = 8;
 /// The keys that a window reads at a time.
 pub const KEY_READ_MAX: usize = 1_024;
 /// Elapsed delays that one apply clears, so that no apply stalls.

@@ -188,6 +188,21 @@ tests:
         eval_time: 60m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: only the leader of a queue knows that it is at a bound
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="bound_reached"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="bound_reached"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="bound_reached"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="BoundReached", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="BoundReached", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a node keeps standing still
     interval: 1m
     input_series:

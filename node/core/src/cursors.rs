@@ -1,6 +1,7 @@
 //! Delivers messages for every door, in two ways (ADR 022). In `queue`, the leader pushes and remembers who holds a
 //! message; in `named`, consumers take, and who holds a message is replicated. Each has a `leader`, and a `gateway` on
 //! the client's node. They share appends, dead letters and order by key. Never names a protocol.
+mod bounds;
 mod handle;
 mod keeper;
 mod keys;
@@ -33,7 +34,7 @@ use crate::base::message::{Content, Death};
 use crate::cluster::Cluster;
 use crate::log::Log;
 
-pub use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState};
+pub use crate::peer::cursors::{CursorBound, CursorFigures, CursorMessage, CursorMessageState, ReachedBound};
 pub use crate::peer::streams::{
     ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, PendingQuery, PullError, RangeBound,
     ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest, TrimStrategy,

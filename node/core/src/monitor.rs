@@ -1,6 +1,7 @@
 //! What operators watch: the history of rates and backlogs, and findings about what is wrong now.
 //! Works from any node and only reads: it never moves a cursor and never wakes a partition.
 
+mod bounds;
 mod finding;
 mod health;
 mod history;

@@ -128,6 +128,9 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
         Question::HotKey(queue) => Answered::HotKey(Report(queues.cursors().hot_key_here(queue).await?)),
+        Question::ReachedBounds => {
+            Answered::ReachedBounds(Report(queues.cursors().reached_bounds_with_keys_here().await))
+        }
         Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
 
         Question::NamedCursors(of) => Answered::NamedCursors(Report(queues.cursors().logs_led_here(&of.0).await)),

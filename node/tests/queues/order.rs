@@ -9,6 +9,7 @@ use model::cursor::ackset::{Reason, Verdict};
 use model::exchange::{ArgValue, Args};
 use model::limits::{KEY_READ_MAX, KEY_WINDOW_MAX};
 use node::access::{Caller, Permit};
+use node::monitor::Finding;
 use node::queues::PublishOptions;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
@@ -83,4 +84,31 @@ async fn more_delayed_messages_than_a_window_has_places_stop_no_other_key() {
     produce_keyed(&node, &queue, &["now"]).await;
     let mut consumer = Consumer::of(rooms, &queue, 1).await;
     assert_eq!(text(&consumer.next().await), "now");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_hot_keys_are_a_warning_until_their_messages_are_gone() {
+    let node = start().await;
+    let rooms = node.rooms();
+    let queue = declare_ordered(&node, "hot", Arguments::default()).await;
+    let mut consumer = Consumer::of(rooms, &queue, 10).await;
+    let values: Vec<&str> = ["a", "b", "c"].into_iter().cycle().take(KEY_READ_MAX).collect();
+    for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
+        produce_keyed(&node, &queue, &values).await;
+    }
+    consumer.take(3).await;
+
+    let warning = || async {
+        let findings = rooms.monitor.health().await;
+        findings.iter().find(|finding| finding.kind().name == "bound_reached").map(Finding::what)
+    };
+    let what = until("the warning", warning).await;
+    for part in ["queue hot", r#""a""#, r#""b""#, r#""c""#] {
+        assert!(what.contains(part), "{what}");
+    }
+    assert!(rooms.queues.cursors().hot_key(&queue).await.is_some());
+    assert_eq!(rooms.queues.cursors().reached_bounds_here().len(), 1);
+
+    rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
+    until("the end of the warning", || async { warning().await.is_none().then_some(()) }).await;
 }

@@ -232,6 +232,23 @@ def a_dead_entry_frees_its_key_and_returns_in_turn() -> None:
     assert group.read() == "a3"
 
 
+def the_hot_keys_of_a_group_are_a_warning() -> None:
+    group, keys = Group("crowded", "a1"), ["first-key", "second-key", "third-key"]
+    group.set("ordered.by=key")
+    producer = Producer(KAFKA | {"batch.num.messages": 1_000})
+    for key in keys * 22_000:
+        producer.produce(group.name, key, key)
+    assert producer.flush(PATIENCE) == 0
+
+    def find_warning() -> str | None:
+        group.client.xreadgroup("g", "worker", {group.name: ">"})
+        warnings = json.loads(flotilla("cluster", "health", "-o", "json"))["warnings"]
+        return next((one for one in warnings if "cursor g of crowded" in one), None)
+
+    warning = soon(find_warning)
+    assert all(key in warning for key in keys), warning
+
+
 for check in [
     declarations_are_checked_and_compared,
     a_key_waits_for_an_ack_or_a_death,
@@ -242,6 +259,7 @@ for check in [
     a_hot_key_is_named,
     a_group_hands_out_one_entry_of_a_key,
     a_dead_entry_frees_its_key_and_returns_in_turn,
+    the_hot_keys_of_a_group_are_a_warning,
 ]:
     check()
     print("ok", check.__name__, flush=True)

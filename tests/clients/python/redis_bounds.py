@@ -1,5 +1,9 @@
 """Fills a node at FLOTILLA_REDIS, whose `limits.cursors_max` is 1,030, to the bounds of groups and pending entries.
-Each bound must be refused in words, and what is full must drain."""
+Each bound must be refused in words, and what is full must be a warning at FLOTILLA_ADMIN, and drain."""
+
+import json
+import os
+from http.client import HTTPConnection
 
 import redis
 
@@ -30,6 +34,13 @@ def take_until_refused(key: str, group: str, words: str) -> list[str]:
     raise Mismatch(f"{group} took all {len(taken)} entries")
 
 
+def has_warning(group: str) -> bool:
+    admin = HTTPConnection(os.environ["FLOTILLA_ADMIN"].removeprefix("http://"), timeout=60)
+    admin.request("GET", "/v1/health")
+    findings = json.load(admin.getresponse())["findings"]
+    return any(one["kind"] == "bound_reached" and one["what"].startswith(f"cursor {group} of") for one in findings)
+
+
 def pending_entries() -> int:
     key = unique("full")
     written = [id for _ in range(ENTRIES // PAGE) for id in fill(REDIS, key, PAGE)]
@@ -38,6 +49,7 @@ def pending_entries() -> int:
     taken = take_until_refused(key, "first", "the group holds as many pending")
     take_until_refused(key, "second", "XACK first")
     take_until_refused(key, "third", "the groups of this stream hold as many pending")
+    expect("warnings", [has_warning(group) for group in ("first", "second", "third")], [True] * 3)
     written.append(REDIS.xadd(key, {"a": "1"}))
 
     # A new consumer takes over from the one that has filled the group.
@@ -46,6 +58,7 @@ def pending_entries() -> int:
         expect("acknowledged", REDIS.xack(key, "first", *some), len(some))
         drained += some
     expect("claimed", drained, taken)
+    expect("a warning of the drained group", has_warning("first"), False)
     while some := take(key, "first"):
         REDIS.xack(key, "first", *some)
         drained += some

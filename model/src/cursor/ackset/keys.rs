@@ -2,10 +2,11 @@
 //! Never replicated or stored: a leader reads the keys from the log, and starts a new window after a seek.
 //! Invariant: a message is free only if no message of its key is held, and every earlier one is over.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Times;
-use crate::limits::{KEY_READ_MAX, KEY_WINDOW_MAX, KEY_WINDOW_MIN};
+use crate::limits::{HOT_KEYS_MAX, KEY_READ_MAX, KEY_WINDOW_MAX, KEY_WINDOW_MIN};
 
 /// The state of a message, which the window asks its owner for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,14 @@ pub struct Read {
     /// Offsets, each with the hash of its key if it has one.
     pub keys: Vec<(i64, Option<u64>)>,
     pub upto: i64,
+}
+
+/// The messages of a key that has several in a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HotLine {
+    /// The offset of the last message, whose record gives the key's name.
+    pub last: i64,
+    pub messages: usize,
 }
 
 /// A message in the line of its key. Held messages stand first, since a seek may bring back earlier ones.
@@ -198,14 +207,22 @@ impl Window {
         }
     }
 
-    /// The key that has at least half of a window which cannot grow: its first message, and how many it has there.
-    pub fn hot_key(&self, end: i64) -> Option<(i64, usize)> {
-        if self.upto >= end || self.room() > 0 {
-            return None;
-        }
+    /// Whether messages before `end` wait outside, since the window cannot grow and most of it cannot be delivered.
+    pub fn is_full(&self, end: i64) -> bool {
+        self.upto < end && self.room() == 0 && 2 * self.free.len() < self.size()
+    }
+
+    /// The keys with the most messages, the hottest first. A key with a thousandth of the window or less is not hot.
+    /// Looks at every place.
+    pub fn hot_lines(&self) -> Vec<HotLine> {
+        let cold_max = (self.size() / 1_000).max(1);
         let places: Vec<&Place> = self.lines.iter().collect();
-        let mut lines = places.chunk_by(|a, b| a.key == b.key);
-        lines.find(|line| 2 * line.len() >= places.len()).map(|line| (line[0].offset, line.len()))
+        let lines = places.chunk_by(|a, b| a.key == b.key).filter(|line| line.len() > cold_max);
+        let mut hot: Vec<HotLine> =
+            lines.map(|line| HotLine { last: line[line.len() - 1].offset, messages: line.len() }).collect();
+        hot.sort_unstable_by_key(|line| (Reverse(line.messages), line.last));
+        hot.truncate(HOT_KEYS_MAX);
+        hot
     }
 }
 

@@ -51,6 +51,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
     let kind = alike[0].kind();
     let (tone, noun) = look(kind);
     let title = match (kind.name, kind.severity) {
+        ("bound_reached", _) => "queues or cursors are at a bound",
         ("dead_letters", _) => "queues hold dead letters",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",

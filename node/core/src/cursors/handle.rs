@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use model::command::Payload;
 use model::controller::topology::{Arguments, Queue};
+use model::cursor::ackset::keys::HotLine;
 use model::cursor::ackset::{AckSet, CursorId};
+use model::stream::CursorRef;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -18,6 +20,9 @@ use crate::router::LocalPartition;
 /// The one cursor of a queue.
 pub(super) const CURSOR: u32 = 0;
 
+/// The hot keys of a log's full windows, by named cursor; `None` stands for the queue's own.
+pub(super) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<HotLine>>>>;
+
 pub(super) struct Handle {
     pub(super) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
@@ -26,6 +31,7 @@ pub(super) struct Handle {
     pub(super) open: AtomicBool,
     /// Sources and targets of dead letters that are missing from the image, and since when.
     missing: Mutex<BTreeMap<CursorId, Instant>>,
+    pub(super) full_windows: FullWindows,
     pub(super) of_queue: QueueHandle,
     pub(super) of_named: NamedHandle,
 }
@@ -44,6 +50,7 @@ impl Handle {
             local,
             open: AtomicBool::new(false),
             missing: Mutex::default(),
+            full_windows: FullWindows::default(),
             of_queue,
             of_named: NamedHandle::default(),
         };

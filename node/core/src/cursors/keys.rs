@@ -3,15 +3,18 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
 use model::controller::topology::{Origin, Queue};
-use model::cursor::ackset::keys::{Read, Wanted, Window};
+use model::cursor::ackset::keys::{HotLine, Read, Wanted, Window};
 use model::limits::{KEY_EXEMPT_MAX, KEY_WINDOWS_MAX};
-use model::stream::OrderedBy;
+use model::stream::{CursorRef, OrderedBy};
+use tokio::time::Instant;
 use wire::kafka::batch::Record;
 
+use super::handle::FullWindows;
 use super::page::PAGE_BYTES;
 use super::{Cursors, Handle};
 use crate::base::Error;
@@ -21,10 +24,17 @@ use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
 use crate::peer::tools::HotKey;
 
-/// One window's share of the node's budgets, until it is dropped.
+/// The least time between two counts of a full window's keys, since a count looks at every place.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One window's share of the node's budgets, and its entry among its log's full windows, until it is dropped.
 pub(super) struct Share {
     places: Portion,
     exempt: Portion,
+    cursor: Option<CursorRef>,
+    full_windows: FullWindows,
+    hot_lines: Vec<HotLine>,
+    counted_at: Option<Instant>,
 }
 
 impl Share {
@@ -37,6 +47,25 @@ impl Share {
     pub(super) fn exempt(&mut self, window: &mut Window, delayed: usize) {
         let spare = self.exempt.count(self.exempt.own);
         self.exempt.count(window.exempt(delayed, spare));
+    }
+
+    /// Tells operators whether the window is full, in a log that ends at `end`.
+    pub(super) fn show(&mut self, window: &Window, end: i64) {
+        if !window.is_full(end) {
+            self.full_windows.lock().remove(&self.cursor);
+            return;
+        }
+        if self.counted_at.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
+            self.hot_lines = window.hot_lines();
+            self.counted_at = Some(Instant::now());
+        }
+        self.full_windows.lock().insert(self.cursor, self.hot_lines.clone());
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.full_windows.lock().remove(&self.cursor);
     }
 }
 
@@ -64,10 +93,15 @@ impl Drop for Portion {
 }
 
 impl Cursors {
-    pub(super) fn key_share(&self) -> Share {
+    /// The share of a named cursor's window, or without `cursor` of the queue's.
+    pub(super) fn key_share(&self, handle: &Handle, cursor: Option<CursorRef>) -> Share {
         Share {
             places: Portion { all: self.0.keys_known.clone(), own: 0, max: KEY_WINDOWS_MAX },
             exempt: Portion { all: self.0.keys_exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
+            cursor,
+            full_windows: handle.full_windows.clone(),
+            hot_lines: Vec::new(),
+            counted_at: None,
         }
     }
 
@@ -90,7 +124,7 @@ impl Cursors {
         Ok(Read { keys, upto: wanted.upto })
     }
 
-    /// The key that keeps an ordered queue from looking further ahead, if its leader answers and knows of one.
+    /// The hottest key of an ordered queue's full window, if its leader answers and knows of one.
     pub async fn hot_key(&self, queue: &Queue) -> Option<HotKey> {
         queue.spec.ordered_by()?;
         self.ask_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
@@ -98,12 +132,21 @@ impl Cursors {
 
     pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, RemoteError> {
         let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(RemoteError::NotLeader)?;
-        let hot = handle.of_queue.hot_key().await?;
-        let Some(((offset, messages), by)) = hot.zip(handle.queue.spec.ordered_by()) else { return Ok(None) };
+        let Some(by) = handle.queue.spec.ordered_by() else { return Ok(None) };
+        let hottest = handle.full_windows.lock().get(&None).and_then(|lines| lines.first().copied());
+        Ok(self.hot_keys(&handle, &by, hottest.as_slice()).await.pop())
+    }
 
-        let fetched = self.entries(&handle.local, &[offset], PAGE_BYTES).await.map_err(RemoteError::failed)?;
-        let key = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, &by, &handle.queue));
-        Ok(key.map(|key| HotKey { key: view::brief_text(&key), messages: messages as u64 }))
+    /// Reads the names of the lines' keys. A key whose record cannot be read is left out.
+    pub(super) async fn hot_keys(&self, handle: &Handle, by: &OrderedBy, lines: &[HotLine]) -> Vec<HotKey> {
+        let mut keys = Vec::new();
+        for line in lines {
+            let Ok(fetched) = self.entries(&handle.local, &[line.last], PAGE_BYTES).await else { continue };
+            if let Some(key) = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, by, &handle.queue)) {
+                keys.push(HotKey { key: view::brief_text(&key), messages: line.messages as u64 });
+            }
+        }
+        keys
     }
 }
 

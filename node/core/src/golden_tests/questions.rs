@@ -10,7 +10,9 @@ use raft::StateDigest;
 use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-use crate::peer::cursors::{CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, Selection};
+use crate::peer::cursors::{
+    CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound, Selection,
+};
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
     Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
@@ -49,6 +51,7 @@ fn questions() {
             NamedCursors: Question::NamedCursors(Named(Selection::default())), Question::NamedCursors(Named(selection()));
             CursorMessages: Question::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
             HotKey: Question::HotKey(GROUP);
+            ReachedBounds: Question::ReachedBounds;
         });
     });
 }
@@ -83,6 +86,7 @@ fn answers() {
             NamedCursors: Answered::NamedCursors(Report(vec![led_log()]));
             CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
             HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
+            ReachedBounds: Answered::ReachedBounds(Report(reached_bounds()));
         });
     });
 }
@@ -221,6 +225,18 @@ fn security() -> NodeSecurity {
         lacks,
         has_forgotten_lacks: true,
     }
+}
+
+fn reached_bounds() -> Vec<ReachedBound> {
+    let reached = |bound| ReachedBound {
+        bound,
+        vhost: "/".to_owned(),
+        name: "orders".to_owned(),
+        partition: Some(3),
+        cursor: Some("billing".to_owned()),
+        keys: vec![tools::HotKey { key: "k".to_owned(), messages: 300 }],
+    };
+    [CursorBound::LookAhead, CursorBound::Unacknowledged, CursorBound::Times, CursorBound::Pending].map(reached).into()
 }
 
 fn selection() -> Selection {

@@ -4,8 +4,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::bounds;
 use super::lag::Lag;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
+use crate::cursors::ReachedBound;
 
 /// How grave a finding is, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
@@ -53,6 +55,8 @@ pub enum Finding {
     TwoReplicas { topics: Vec<String> },
     /// These topics have one replica, although there are more nodes.
     OneReplica { topics: Vec<String> },
+    /// A bound stops the work of a queue or of a named cursor.
+    BoundReached { reached: ReachedBound },
     /// A node is drained.
     Drained { node: u32 },
     /// A node is decommissioned, and not removed.
@@ -68,7 +72,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 15] = [
+pub(super) const MEASURED: [FindingKind; 16] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -84,6 +88,7 @@ pub(super) const MEASURED: [FindingKind; 15] = [
     warning("node_stalls"),
     warning("two_replicas"),
     warning("one_replica"),
+    warning("bound_reached"),
 ];
 
 const fn problem(name: &'static str) -> FindingKind {
@@ -112,6 +117,7 @@ impl Finding {
             Self::NodeStalls { .. } => warning("node_stalls"),
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
+            Self::BoundReached { .. } => warning("bound_reached"),
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
         }
@@ -165,6 +171,7 @@ impl Finding {
             Self::NodeStalls { node } => format!("node {node} keeps standing still, so failovers wait longer"),
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
+            Self::BoundReached { reached } => bounds::what(reached),
             Self::Drained { node } => format!("node {node} is drained"),
             Self::Leaving { node } => format!("node {node} is decommissioned, and not removed yet"),
         }
@@ -191,6 +198,7 @@ impl Finding {
             Self::OneReplica { .. } => {
                 "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
             }
+            Self::BoundReached { reached } => bounds::advice(reached),
             Self::Drained { node } => return format!("`flotilla node undrain {node}` lets it lead again."),
             Self::Leaving { node } => {
                 return format!("Once its operation has ended, stop it and run `flotilla node rm {node}`.");

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::Monitor;
 use super::finding::{Finding, MEASURED, Severity};
 use crate::cluster::NodeReport;
+use crate::cursors::ReachedBound;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::requests::Sizes;
 
@@ -19,12 +20,13 @@ const ELECTION: Duration = Duration::from_millis(1_500);
 const POLL: Duration = Duration::from_millis(50);
 
 impl Monitor {
-    /// The findings about nodes and partitions, the gravest first. Asks every node for its readiness.
+    /// The findings about nodes and partitions, the gravest first. Asks every node for its readiness and its bounds.
     pub async fn health(&self) -> Vec<Finding> {
-        self.health_of(&self.cluster.nodes_with_state().await).await
+        let (nodes, reached) = tokio::join!(self.cluster.nodes_with_state(), self.queues.cursors().reached_bounds());
+        self.health_of(&nodes, reached).await
     }
 
-    pub(super) async fn health_of(&self, nodes: &[NodeReport]) -> Vec<Finding> {
+    pub(super) async fn health_of(&self, nodes: &[NodeReport], reached: Vec<ReachedBound>) -> Vec<Finding> {
         let mut leaderless = self.leaderless();
         let until = Instant::now() + if nodes.is_empty() { Duration::ZERO } else { ELECTION };
         while Instant::now() < until && leaderless.iter().any(|group| !self.is_majority_down(*group)) {
@@ -33,7 +35,7 @@ impl Monitor {
             leaderless.retain(|group| exists(*group) && self.leader(*group).node.is_none());
         }
 
-        let advised = self.judge(nodes, &leaderless).into_iter().map(async |mut finding| {
+        let advised = self.judge(nodes, &leaderless, reached).into_iter().map(async |mut finding| {
             if let Finding::DiskLow { node, advice } = &mut finding {
                 let node = model::NodeId(*node);
                 *advice = self.disk_advice(node, self.ask(node, Sizes {}).await.unwrap_or_default());
@@ -43,14 +45,15 @@ impl Monitor {
         join_all(advised).await
     }
 
-    /// Updates the metrics of health. Waits for nothing and asks no node, so it knows only this node's readiness.
+    /// Updates the metrics of health. Never waits or asks, so it knows only this node's readiness and bounds.
     pub fn show_health(&self) {
         let health = &self.metrics().health;
         health.info.clear();
         health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
         health.ready.set(self.cluster.readiness().ready.into());
 
-        let findings = self.judge(&self.cluster.nodes(), &self.leaderless());
+        let reached = self.queues.cursors().reached_bounds_here();
+        let findings = self.judge(&self.cluster.nodes(), &self.leaderless(), reached);
         for kind in MEASURED {
             let count: u64 = findings.iter().filter(|finding| finding.kind() == kind).map(Finding::count).sum();
             let severity = if kind.severity == Severity::Problem { "problem" } else { "warning" };
@@ -78,7 +81,7 @@ impl Monitor {
         groups.chain([GroupId::CONTROLLER]).filter(|group| self.leader(*group).node.is_none()).collect()
     }
 
-    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId]) -> Vec<Finding> {
+    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reached: Vec<ReachedBound>) -> Vec<Finding> {
         let mut findings = Vec::new();
         findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
         findings
@@ -96,6 +99,7 @@ impl Monitor {
 
         self.judge_nodes(nodes, &mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
+        findings.extend(reached.into_iter().map(|reached| Finding::BoundReached { reached }));
         findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
         findings
     }

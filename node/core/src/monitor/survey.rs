@@ -30,11 +30,12 @@ pub struct Survey {
 impl Monitor {
     pub fn survey(&self) -> BoxFuture<'_, Survey> {
         Box::pin(async move {
-            let (nodes, mut groups, all_stats, routes) = tokio::join!(
+            let (nodes, mut groups, all_stats, routes, reached) = tokio::join!(
                 self.cluster.nodes_with_state(),
                 self.groups.gather_groups(),
                 self.queues.cursors().all_queue_stats(),
                 self.queues.dead_letter_routes(),
+                self.queues.cursors().reached_bounds(),
             );
 
             let image = self.image();
@@ -51,7 +52,7 @@ impl Monitor {
             queues.sort_by_key(|(_, counts)| Reverse(counts.ready + counts.unacked));
             groups.rows.sort_by_key(|group| Reverse(group.lag));
 
-            let findings = self.health_of(&nodes).await;
+            let findings = self.health_of(&nodes, reached).await;
             let mut backlogs: Vec<Backlog> = groups.rows.iter().filter_map(group_backlog).collect();
 
             let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();

@@ -1,11 +1,11 @@
-//! What the leader of a log tells operators about its named cursors. Plain data; the answers travel as `Report`s.
+//! What the leader of a log tells operators about its cursors. Plain data; the answers travel as `Report`s.
 use std::collections::BTreeMap;
 
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::tools::RecordView;
+use super::tools::{HotKey, RecordView};
 
 /// Which cursors to report; by default all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +52,37 @@ pub struct CursorFigures {
     pub consumers: u64,
     /// The age of the oldest unread or pending message in seconds, or 0. Null if its time could not be read.
     pub lag_seconds: Option<f64>,
+}
+
+/// A queue or a named cursor whose work a bound stops.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReachedBound {
+    /// The bound that is reached.
+    pub bound: CursorBound,
+    /// The virtual host of the queue or stream; `/` for another topic.
+    pub vhost: String,
+    /// The name of the queue, the stream or the topic.
+    pub name: String,
+    /// The number of the partition; null for a queue or a stream.
+    pub partition: Option<i32>,
+    /// The name of the cursor; null for the queue itself.
+    pub cursor: Option<String>,
+    /// The keys with the most messages in a full look-ahead, the hottest first.
+    pub keys: Vec<HotKey>,
+}
+
+/// A bound of a queue or of a named cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CursorBound {
+    /// The messages whose keys are known for order by key.
+    LookAhead,
+    /// The messages that a queue's consumers hold.
+    Unacknowledged,
+    /// The memory for a queue's delays, expiry times and priorities.
+    Times,
+    /// The memory for a named cursor's pending messages.
+    Pending,
 }
 
 /// A message that a named cursor is not done with.

@@ -10,12 +10,12 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
-use super::cursors::{CursorMessage, LedLog, Selection};
+use super::cursors::{CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
-use crate::seams::formats::{BASELINE, NAMED, NODE_STATE};
+use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.
@@ -90,6 +90,8 @@ pub enum Question {
     },
     /// The key that fills the look-ahead of an ordered queue that the receiver leads.
     HotKey(GroupId),
+    /// The queues and named cursors that the receiver leads, and whose work a bound stops.
+    ReachedBounds,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -130,6 +132,7 @@ pub enum Answered {
     /// `None` if there is no such cursor.
     CursorMessages(Report<Option<Vec<CursorMessage>>>),
     HotKey(Report<Option<tools::HotKey>>),
+    ReachedBounds(Report<Vec<ReachedBound>>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -333,6 +336,7 @@ impl Question {
             Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) | Self::HotKey(_) => NAMED,
             Self::Digests | Self::LastIndex(_) | Self::Publishers | Self::Security => NAMED,
             Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
+            Self::ReachedBounds => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

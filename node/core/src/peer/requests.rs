@@ -8,7 +8,7 @@ use model::coordinator::{Code, Offset};
 use model::named::Named;
 use model::{GroupId, NodeId, TopicId};
 
-use super::cursors::{CursorMessage, LedLog, Selection};
+use super::cursors::{CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
@@ -190,6 +190,10 @@ requests! {
     HotKey { queue: GroupId } -> Option<tools::HotKey>, Reads within 2_000 ms {
         Question::HotKey(queue);
         Answered::HotKey(hot) => hot.0
+    }
+    ReachedBounds {} -> Vec<ReachedBound>, Reads within 2_000 ms {
+        Question::ReachedBounds;
+        Answered::ReachedBounds(reached) => reached.0
     }
     Trim { queue: GroupId, before: i64 } -> u64, Changes within 6_000 ms {
         Question::Trim(queue, before);

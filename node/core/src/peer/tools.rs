@@ -198,7 +198,7 @@ pub struct MessageView {
     pub record: Option<RecordView>,
 }
 
-/// A key whose messages fill what an ordered queue looks ahead, so that later messages of other keys wait.
+/// A key whose messages help to fill what an ordered queue looks ahead, so that later messages of other keys wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HotKey {
     /// The first 160 bytes of the key.

@@ -81,13 +81,39 @@ fn a_hot_key_fills_the_window_and_is_named() {
     let mut plain = Plain::of(std::iter::repeat_n(7, KEY_WINDOW_MAX).chain([8]));
     let mut window = roomy();
     assert_eq!(plain.fill(&mut window), [0]);
-    assert_eq!((window.size(), window.hot_key(plain.end())), (KEY_WINDOW_MAX, Some((0, KEY_WINDOW_MAX))));
+    assert!(window.size() == KEY_WINDOW_MAX && window.is_full(plain.end()));
+    assert_eq!(window.hot_lines(), [HotLine { last: KEY_WINDOW_MAX as i64 - 1, messages: KEY_WINDOW_MAX }]);
 
     let floor = KEY_READ_MAX as i64;
     (0..floor).for_each(|offset| plain.set(offset, Status::Over));
     window.follow(floor);
     assert_eq!(plain.fill(&mut window), [floor, KEY_WINDOW_MAX as i64]);
-    assert_eq!(window.hot_key(plain.end()), None);
+    assert!(!window.is_full(plain.end()));
+}
+
+#[test]
+fn each_of_several_hot_keys_is_named() {
+    let plain = Plain::of([9].into_iter().chain((1..100).map(|offset| offset % 3)));
+    let mut window = Window::default();
+    assert_eq!(plain.fill(&mut window), [0, 1, 2, 3]);
+    assert!(window.is_full(plain.end()));
+    assert_eq!(window.hot_lines(), [61, 62, 63].map(|last| HotLine { last, messages: 21 }));
+}
+
+#[test]
+fn no_key_is_hot_among_many_with_a_few_messages() {
+    let plain = Plain::of((0..4_000).map(|offset| offset / 2));
+    let mut window = roomy();
+    plain.fill(&mut window);
+    assert!(window.hot_lines().is_empty());
+}
+
+#[test]
+fn a_window_of_messages_that_only_lack_a_consumer_is_not_full() {
+    let plain = Plain::of(0..100);
+    let mut window = Window::default();
+    assert_eq!(plain.fill(&mut window).len(), KEY_WINDOW_MIN);
+    assert!(!window.is_full(plain.end()));
 }
 
 #[test]

@@ -11,7 +11,6 @@ use super::leader::recent::Recent;
 use super::leader::shown::{Length, Meter, Shown};
 use super::standing::{Places, Standings};
 use crate::peer::queues::{Attachment, ConsumerState, Response, Settled};
-use crate::peer::refusal::RemoteError;
 use crate::peer::tools::QueueCursorView;
 
 /// Commands that wait for the next turn.
@@ -67,7 +66,6 @@ pub(in crate::cursors) enum Command {
     /// A count that no client has asked for, so it is no use of the queue.
     Recount(ReplySender),
     Length(oneshot::Sender<Length>),
-    HotKey(oneshot::Sender<Option<(i64, usize)>>),
     Peek {
         from: i64,
         count: usize,
@@ -135,13 +133,6 @@ impl QueueHandle {
         length.await.ok()
     }
 
-    /// The first message of a key that fills the window, and how many it has there.
-    pub async fn hot_key(&self) -> Result<Option<(i64, usize)>, RemoteError> {
-        let (responder, hot) = oneshot::channel();
-        self.commands.try_send(Command::HotKey(responder)).map_err(|_| RemoteError::NotLeader)?;
-        hot.await.map_err(|_| RemoteError::NotLeader)
-    }
-
     /// Reports to the loop that these records are missing from the log.
     pub fn missing(&self, offsets: Vec<i64>) {
         if !offsets.is_empty() {
@@ -175,11 +166,7 @@ impl Command {
             | Command::Purge(responder)
             | Command::Count(responder)
             | Command::Recount(responder) => drop(responder.send(Response::NotHere)),
-            Command::View { .. }
-            | Command::Length(_)
-            | Command::HotKey(_)
-            | Command::Missing(_)
-            | Command::ReadTail => {}
+            Command::View { .. } | Command::Length(_) | Command::Missing(_) | Command::ReadTail => {}
         }
     }
 }

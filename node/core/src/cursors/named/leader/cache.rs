@@ -1,7 +1,7 @@
 //! What the leader of a stream remembers besides the log. The next leader does without it.
 use std::collections::BTreeMap;
 
-use model::stream::{Id, Position};
+use model::stream::{CursorRef, Id, Position};
 use tokio::time::Instant;
 
 /// The positions that a leader keeps of the pages that it has sent.
@@ -11,6 +11,8 @@ const PAGE_ENDS_MAX: usize = 256;
 pub(in crate::cursors) struct LeaderCache {
     /// The offsets of the records that pages have ended with, where their readers go on.
     pub(super) ends: BTreeMap<Id, i64>,
+    /// The cursors whose last take was refused for want of room, each with its number of pending messages then.
+    pub(in crate::cursors) full: BTreeMap<CursorRef, usize>,
     /// When consumers last asked and got nothing, which is not written; by their cursor's generation and their name.
     pub(super) seen_ms: BTreeMap<(u64, String), i64>,
     /// Until when each cursor that can expire is in use, by its generation.

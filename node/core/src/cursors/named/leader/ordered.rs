@@ -39,6 +39,20 @@ impl Windows {
         self.0.get_mut(&which).map(|(window, ..)| window)
     }
 
+    /// Tells operators which windows are full after a turn.
+    pub(super) fn show(&mut self, handle: &Handle) {
+        for (which, (window, share, _)) in &mut self.0 {
+            let _closed = handle.named(*which, |cursor, machine| {
+                // A window lets acknowledged messages go only when it is asked for a free one.
+                if window.is_full(machine.next_offset()) {
+                    free(window, cursor, machine, 1);
+                    share.exempt(window, cursor.owned_count());
+                }
+                share.show(window, machine.next_offset());
+            });
+        }
+    }
+
     /// Notes what a command is about to change. The next plan asks the cursor what has come of it.
     pub(super) fn expect(&mut self, handle: &Handle, command: &Command) {
         match command {
@@ -120,7 +134,7 @@ impl Cursors {
         let next = handle.named(which, |cursor, machine| {
             let by = cursor.rules().ordered_by.as_ref()?;
             let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
-            let new = || (Window::new(owned()), self.key_share(), Instant::now());
+            let new = || (Window::new(owned()), self.key_share(handle, Some(which)), Instant::now());
             let (window, share, used) = windows.0.entry(which).or_insert_with(new);
             *used = Instant::now();
 

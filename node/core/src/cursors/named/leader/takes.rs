@@ -191,6 +191,7 @@ impl Cursors {
         mut planned: Planned,
         reply: std::result::Result<Reply, StreamRefusal>,
     ) {
+        handle.note_room(planned.which, &reply);
         let entries = match reply {
             Ok(Reply::Claimed(taken))
                 if taken.messages.iter().eq(planned.entries.iter().map(|entry| &entry.position)) =>

@@ -37,6 +37,7 @@ impl Cursors {
             }
             if leads {
                 Box::pin(self.turn(&handle, &mut windows, jobs)).await;
+                windows.show(&handle);
             }
         }
     }

@@ -52,15 +52,21 @@ impl Leader {
         if self.deliveries.dispatch().keys().is_none() || self.holds_back() {
             return false;
         }
-        let share =
-            || LookAhead { share: self.cursors.key_share(), budget: Budget::default(), reading: None, get: None };
+        let share = || LookAhead {
+            share: self.cursors.key_share(&self.handle, None),
+            budget: Budget::default(),
+            reading: None,
+            get: None,
+        };
         let ahead = self.background.ahead.get_or_insert_with(share);
         let dispatch = self.deliveries.dispatch();
         let wanted = self.handle.cursor(|cursor| {
             ahead.share.exempt(dispatch.keys()?, cursor.due_count());
             let needs_keys = dispatch.needs_keys(cursor, now.wall);
             let end = cursor.state().next;
-            dispatch.keys().filter(|_| needs_keys).map(|keys| keys.wanted(end, |from| cursor.pinned(from, end)))
+            let keys = dispatch.keys()?;
+            ahead.share.show(keys, end);
+            needs_keys.then(|| keys.wanted(end, |from| cursor.pinned(from, end)))
         });
         let wanted = wanted.flatten();
         let waits = wanted.is_some();

@@ -36,7 +36,7 @@ impl Leader {
         let deadline = self.deadline(now);
         let is_own =
             matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_) | Command::ReadTail);
-        if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. } | Command::HotKey(_)) {
+        if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. }) {
             self.timers.used = Instant::now();
         }
         // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
@@ -72,10 +72,6 @@ impl Leader {
             Command::Purge(responder) => self.pending.change(Change::Purge, responder),
             Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
             Command::Length(responder) => self.ask(Question::Length(responder)),
-            Command::HotKey(responder) => {
-                let hot = handle.cursor(|cursor| self.deliveries.dispatch().keys()?.hot_key(cursor.state().next));
-                let _gone = responder.send(hot.flatten());
-            }
             Command::Peek { from, count, responder } => {
                 let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
                 let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));

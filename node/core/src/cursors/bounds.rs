@@ -1,0 +1,118 @@
+//! Which queues and named cursors are at a bound that stops their work. Each node answers for the logs that it leads,
+//! from what their loops have published, so a question wakes no loop and no sleeping log.
+use std::sync::Arc;
+
+use model::cursor::ackset::keys::HotLine;
+use model::limits::{CURSOR_BYTES_PUBLISHED, NAMED_CURSORS_MAX, QUEUE_HELD_MAX};
+use model::stream::{Cursor, CursorRef, OrderedBy, Reply, StreamRefusal};
+
+use super::{CURSOR, Cursors, Handle};
+use crate::peer::cursors::{CursorBound, ReachedBound};
+use crate::peer::requests::ReachedBounds;
+
+/// The bounds that one node's answer names. A spent budget may fill thousands of windows, and each key costs a read.
+const ANSWER_MAX: usize = 32;
+
+/// A reached bound whose keys are not read yet.
+struct Reached {
+    report: ReachedBound,
+    ordered_by: Option<OrderedBy>,
+    lines: Vec<HotLine>,
+}
+
+impl Cursors {
+    /// The bounds that are reached on all nodes that answer.
+    pub async fn reached_bounds(&self) -> Vec<ReachedBound> {
+        self.ask_all(ReachedBounds {}).await.into_iter().flatten().collect()
+    }
+
+    /// All bounds that are reached on this node, without keys.
+    pub fn reached_bounds_here(&self) -> Vec<ReachedBound> {
+        self.led_handles().iter().flat_map(|handle| handle.reached()).map(|reached| reached.report).collect()
+    }
+
+    pub(crate) async fn reached_bounds_with_keys_here(&self) -> Vec<ReachedBound> {
+        let mut reports = Vec::new();
+        for handle in self.led_handles() {
+            for Reached { mut report, ordered_by, lines } in handle.reached() {
+                if reports.len() == ANSWER_MAX {
+                    return reports;
+                }
+                if let Some(by) = ordered_by {
+                    report.keys = self.hot_keys(&handle, &by, &lines).await;
+                }
+                reports.push(report);
+            }
+        }
+        reports
+    }
+
+    fn led_handles(&self) -> Vec<Arc<Handle>> {
+        let mut handles: Vec<Arc<Handle>> = self.0.leaders.lock().values().cloned().collect();
+        handles.retain(|handle| self.speaks_for(&handle.local));
+        handles
+    }
+}
+
+impl Handle {
+    /// Notes whether a take has found its cursor full. Only apply knows all that counts against the bound.
+    pub(super) fn note_room(&self, which: CursorRef, reply: &Result<Reply, StreamRefusal>) {
+        if !matches!(reply, Err(StreamRefusal::CursorFull | StreamRefusal::LogFull)) {
+            self.of_named.cache().full.remove(&which);
+            return;
+        }
+
+        let pending = self.local.raft().partition(|machine| machine.stream().cursor_at(which).map(Cursor::owned_count));
+        let mut cache = self.of_named.cache();
+        // Closed cursors leave their entries behind.
+        if cache.full.len() > NAMED_CURSORS_MAX {
+            cache.full.clear();
+        }
+        cache.full.insert(which, pending.flatten().unwrap_or_default());
+    }
+
+    fn reached(&self) -> Vec<Reached> {
+        let full_windows = self.full_windows.lock().clone();
+        let full_cursors = self.of_named.cache().full.clone();
+        let mut all = Vec::new();
+        if self.of_queue.shown().unacked >= QUEUE_HELD_MAX as u64 {
+            all.push(self.at(CursorBound::Unacknowledged, None));
+        }
+
+        self.local.raft().partition(|machine| {
+            if machine.cursor(CURSOR).is_some_and(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) {
+                all.push(self.at(CursorBound::Times, None));
+            }
+            for (which, lines) in full_windows {
+                let cursor = which.and_then(|which| machine.stream().cursor_at(which));
+                if cursor.is_some() == which.is_some() {
+                    all.push(Reached { lines, ..self.at(CursorBound::LookAhead, cursor) });
+                }
+            }
+            for (which, pending) in full_cursors {
+                let cursor = machine.stream().cursor_at(which);
+                if cursor.is_some_and(|cursor| cursor.owned_count() >= pending) {
+                    all.push(self.at(CursorBound::Pending, cursor));
+                }
+            }
+        });
+        all
+    }
+
+    /// A named cursor at `bound`, or without one the queue.
+    fn at(&self, bound: CursorBound, cursor: Option<&Cursor>) -> Reached {
+        let report = ReachedBound {
+            bound,
+            vhost: self.queue.vhost.clone(),
+            name: self.queue.name.clone(),
+            partition: self.queue.is_partition().then(|| self.local.placement().index.0),
+            cursor: cursor.map(|cursor| cursor.name().to_owned()),
+            keys: Vec::new(),
+        };
+        let ordered_by = match cursor {
+            Some(cursor) => cursor.rules().ordered_by.clone(),
+            None => self.queue.spec.ordered_by(),
+        };
+        Reached { report, ordered_by, lines: Vec::new() }
+    }
+}

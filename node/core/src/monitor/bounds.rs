@@ -1,0 +1,47 @@
+//! The words of the finding about a queue or a named cursor whose work a bound stops.
+
+use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
+
+use crate::cursors::{CursorBound, ReachedBound};
+
+pub(super) fn what(reached: &ReachedBound) -> String {
+    let subject = subject(reached);
+    match reached.bound {
+        CursorBound::LookAhead => {
+            let keys: Vec<String> =
+                reached.keys.iter().map(|hot| format!("{:?} with {} messages", hot.key, hot.messages)).collect();
+            let named = if keys.is_empty() { String::new() } else { format!("; its hot keys: {}", keys.join(", ")) };
+            format!("the look-ahead of {subject} is full, so later messages of other keys wait{named}")
+        }
+        CursorBound::Unacknowledged => format!(
+            "{subject} has {QUEUE_HELD_MAX} unacknowledged messages, so consumers that hold {CONSUMER_HELD_SHARE} get \
+             no more"
+        ),
+        CursorBound::Times => format!("{subject} has no room for further messages with a delay, a TTL or a priority"),
+        CursorBound::Pending => {
+            format!("{subject} has no room for further pending messages, so it hands out no new one")
+        }
+    }
+}
+
+pub(super) fn advice(reached: &ReachedBound) -> &'static str {
+    match reached.bound {
+        CursorBound::LookAhead if reached.keys.is_empty() => {
+            "Have the consumers acknowledge, or spread ordered queues and their delayed messages over more nodes."
+        }
+        CursorBound::LookAhead => "Check the consumers that hold these keys, or order by a key with more values.",
+        CursorBound::Unacknowledged => "Have the consumers acknowledge, and give them a prefetch count.",
+        CursorBound::Times => "Consume or purge its messages, or spread them over more queues.",
+        CursorBound::Pending => "Have its consumers acknowledge, or remove unused cursors with `flotilla cursor rm`.",
+    }
+}
+
+fn subject(reached: &ReachedBound) -> String {
+    let ReachedBound { vhost, name, partition, cursor, .. } = reached;
+    let subject = match (cursor, partition) {
+        (None, _) => format!("queue {name}"),
+        (Some(cursor), None) => format!("cursor {cursor} of {name}"),
+        (Some(cursor), Some(partition)) => format!("cursor {cursor} of partition {partition} of {name}"),
+    };
+    if vhost == "/" { subject } else { format!("{subject} in the virtual host {vhost}") }
+}
