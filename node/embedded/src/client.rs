@@ -51,6 +51,7 @@ pub struct Declared {
     pub client: Arc<Client>,
     pub name: Arc<str>,
     pub is_ordered: bool,
+    pub deduplicates: bool,
     pub metrics: QueueMetrics,
 }
 

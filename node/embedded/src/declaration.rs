@@ -65,8 +65,8 @@ impl Declaration {
         self
     }
 
-    /// Stores a message only once if its [id](crate::Message::with_id) comes again within `window`. A queue remembers
-    /// at most 65,536 ids.
+    /// Stores a message only once if its [id](crate::Message::with_id) comes again within `window`. A message without
+    /// an id is stored once for each call that publishes it. A queue remembers at most 65,536 messages.
     pub fn dedup(mut self, window: Duration) -> Self {
         self.options.dedup = Some(window);
         self
@@ -97,7 +97,9 @@ impl Declaration {
 
         client.queues.lock().insert(name.clone());
         let metrics = client.metrics.of(name);
-        Ok(Queue::new(Declared { client: self.client, name: self.name, is_ordered: self.options.is_ordered, metrics }))
+        let is_ordered = options.is_ordered;
+        let deduplicates = options.dedup.is_some();
+        Ok(Queue::new(Declared { client: self.client, name: self.name, is_ordered, deduplicates, metrics }))
     }
 
     fn check(&self) -> Result<()> {

@@ -2,6 +2,7 @@
 //! refusal would close the channel and fail the messages beside it.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,6 +20,8 @@ pub(crate) const KEY: &str = "x-key";
 const TIME: &str = "timestamp_in_ms";
 /// The header in which a node counts a message's failures.
 const FAILURES: &str = "x-delivery-count";
+/// The header by which a node deduplicates, in place of the id.
+const DEDUP_KEY: &str = "x-dedup-key";
 /// Names that an application's header cannot have. AMQP routes by `CC` and `BCC`.
 const RESERVED: [&str; 4] = [TIME, FAILURES, "CC", "BCC"];
 const PERSISTENT: u8 = 2;
@@ -103,13 +106,14 @@ impl Message {
         self.attempt
     }
 
-    /// The frames that publish the message to `queue`.
-    pub(crate) fn encode(&self, queue: &ShortStr, now: SystemTime) -> Result<Bytes> {
+    /// The frames that publish the message to `queue`. If that `deduplicates`, it stores them once.
+    pub(crate) fn encode(&self, queue: &ShortStr, deduplicates: bool, now: SystemTime) -> Result<Bytes> {
         let body_bytes = self.payload.len();
         if body_bytes > BODY_BYTES_MAX {
             return Err(Error::Invalid(format!("a payload has at most {BODY_BYTES_MAX} bytes, not {body_bytes}")));
         }
-        let header = ContentHeader { body_bytes: body_bytes as u64, properties: self.properties(now)?.to_raw() };
+        let properties = self.properties(deduplicates, now)?.to_raw();
+        let header = ContentHeader { body_bytes: body_bytes as u64, properties };
         let publish = basic::Publish { routing_key: queue.clone(), mandatory: true, ..Default::default() };
 
         let mut frames = BytesMut::with_capacity(body_bytes + header.properties.as_bytes().len() + queue.len() + 64);
@@ -120,7 +124,7 @@ impl Message {
         Ok(frames.freeze())
     }
 
-    fn properties(&self, now: SystemTime) -> Result<Properties> {
+    fn properties(&self, deduplicates: bool, now: SystemTime) -> Result<Properties> {
         let now_ms = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut headers = TableBuilder::default().put(TIME, &Value::I64(i64::try_from(now_ms).unwrap_or(i64::MAX)));
         for (name, value) in &self.headers {
@@ -128,6 +132,10 @@ impl Message {
                 return Err(Error::Invalid(format!("the header {name} is reserved: choose another name")));
             }
             headers = headers.put(name, &Value::text(value));
+        }
+        if deduplicates && self.id().is_none_or(str::is_empty) && !self.headers.contains_key(DEDUP_KEY) {
+            // A delivered message keeps no header of bytes, so a handler that publishes it again makes a new one.
+            headers = headers.put(DEDUP_KEY, &Value::Bytes(random_key().into()));
         }
 
         let too_long = |what: &str| Error::Invalid(format!("{what} has at most 255 bytes"));
@@ -171,6 +179,12 @@ impl Message {
     pub(crate) fn age(&self, now: SystemTime) -> Option<Duration> {
         Some(now.duration_since(self.time?).unwrap_or_default())
     }
+}
+
+/// 128 random bits. Each `RandomState` has a seed of its own, so the library needs no crate for them.
+fn random_key() -> String {
+    let state = RandomState::new();
+    format!("{:016x}{:016x}", state.hash_one(0_u8), state.hash_one(1_u8))
 }
 
 impl From<Vec<u8>> for Message {

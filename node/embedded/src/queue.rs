@@ -95,7 +95,7 @@ impl Queue {
     }
 
     fn encode(&self, message: &Message) -> Result<Bytes> {
-        message.encode(&self.routing_key, (self.declared.client.clock)())
+        message.encode(&self.routing_key, self.declared.deduplicates, (self.declared.client.clock)())
     }
 
     async fn send(&self, messages: Vec<Bytes>, deadline: Option<Instant>) -> Result<()> {

@@ -4,6 +4,7 @@
 mod cluster;
 mod folder;
 mod host;
+mod network;
 mod outside;
 mod suite;
 mod support;
