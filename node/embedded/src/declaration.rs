@@ -8,6 +8,7 @@ use wire::amqp::Value;
 use wire::amqp::method::queue::Declare;
 
 use crate::client::{Client, DEAD, Declared, dead_letter_queue, plain_queue};
+use crate::dialer::Deadline;
 use crate::error::{Error, Result};
 use crate::link::table;
 use crate::message::KEY;
@@ -83,16 +84,17 @@ impl Declaration {
         self.check()?;
         let Self { client, name, options } = &self;
         let dialer = &client.dialer;
+        let mut deadline = dialer.deadline();
         match dead_letter_queue(name) {
             Some(dead) => {
                 let order = options.is_ordered.then(|| format!("header:{KEY}"));
-                dialer.ask(name, self.request(&dead, order.as_deref())).await?;
-                dialer.ask(name, dead.clone()).await?;
+                dialer.ask(name, self.request(&dead, order.as_deref()), &mut deadline).await?;
+                dialer.ask(name, dead.clone(), &mut deadline).await?;
                 if options.is_ordered {
-                    self.check_order(&dead).await?;
+                    self.check_order(&dead, &mut deadline).await?;
                 }
             }
-            None => drop(dialer.ask(name, plain_queue(name)).await?),
+            None => drop(dialer.ask(name, plain_queue(name), &mut deadline).await?),
         }
 
         client.queues.lock().insert(name.clone());
@@ -118,8 +120,8 @@ impl Declaration {
     }
 
     /// An older node ignores the order, and shows that by accepting a second declaration with another.
-    async fn check_order(&self, dead: &Declare) -> Result<()> {
-        match self.client.dialer.ask(&self.name, self.request(dead, Some("routing-key"))).await {
+    async fn check_order(&self, dead: &Declare, deadline: &mut Deadline) -> Result<()> {
+        match self.client.dialer.ask(&self.name, self.request(dead, Some("routing-key")), deadline).await {
             Err(Error::Conflict(_)) => Ok(()),
             Err(error) => Err(error),
             Ok(_) => Err(Error::Invalid(format!("{} cannot be ordered: upgrade the cluster first", self.name))),

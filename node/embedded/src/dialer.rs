@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use wire::amqp::Method;
 
 use crate::error::{Error, Result};
@@ -15,6 +17,9 @@ use crate::link::{Io, Link, Login};
 /// Connects to one node.
 pub type Transport = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Io>>> + Send + Sync>;
 
+/// Ready when the requests of one call have had their time. It must not be awaited again after that.
+pub type Deadline = BoxFuture<'static, ()>;
+
 pub struct Dialer {
     transports: Vec<Transport>,
     login: Login,
@@ -22,11 +27,13 @@ pub struct Dialer {
     turn: AtomicUsize,
     /// Set by `close`, once the pools have ended.
     pub closed: SetOnce<()>,
+    /// The runtime of an embedded node, which keeps the deadlines: a host's paused clock would end them at once.
+    pub node_runtime: Option<Handle>,
 }
 
 impl Dialer {
     pub fn new(transports: Vec<Transport>, login: Login) -> Self {
-        Self { transports, login, turn: AtomicUsize::new(0), closed: SetOnce::new() }
+        Self { transports, login, turn: AtomicUsize::new(0), closed: SetOnce::new(), node_runtime: None }
     }
 
     /// A link for `queue` to the first node that answers. Tries each node once.
@@ -60,19 +67,39 @@ impl Dialer {
         response
     }
 
-    /// Repeats a request until a node answers it, for [`REQUEST_TIME`].
-    pub async fn ask(&self, queue: &str, request: impl Into<Method>) -> Result<Method> {
-        let request = request.into();
-        let began = Instant::now();
-        let mut pause = Pause::default();
-        loop {
-            match self.ask_once(queue, request.clone()).await {
-                Err(error) if pause.may_mend(&error) && began.elapsed() < REQUEST_TIME => {
-                    sleep(pause.next(PAUSE_MAX)).await;
-                }
-                response => return response,
+    /// The end of [`REQUEST_TIME`] from now on.
+    pub fn deadline(&self) -> Deadline {
+        let Some(runtime) = &self.node_runtime else { return Box::pin(sleep(REQUEST_TIME)) };
+        let mut timer = JoinSet::new();
+        timer.spawn_on(async { sleep(REQUEST_TIME).await }, runtime);
+        Box::pin(async move {
+            // A node that has ended takes its timer with it, and its transport says why.
+            if timer.join_next().await.is_some_and(|ended| ended.is_err()) {
+                std::future::pending::<()>().await;
             }
-        }
+        })
+    }
+
+    /// Repeats a request until a node answers it. The deadline also ends a try that is under way.
+    pub async fn ask(&self, queue: &str, request: impl Into<Method>, deadline: &mut Deadline) -> Result<Method> {
+        let request = request.into();
+        let mut failure = Error::lost("no node has answered in time");
+        let tries = async {
+            let mut pause = Pause::default();
+            loop {
+                match self.ask_once(queue, request.clone()).await {
+                    Err(error) if pause.may_mend(&error) => failure = error,
+                    response => return response,
+                }
+                sleep(pause.next(PAUSE_MAX)).await;
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = tries => Some(response),
+            () = deadline => None,
+        };
+        response.unwrap_or(Err(failure))
     }
 }
 

@@ -29,12 +29,13 @@ pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
     let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
     let seams = Seams { net: Arc::new(net), ..Seams::real() };
     let plan = Plan { settings, seams, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
-    let (host, _) = Host::start(plan).await?;
+    let (host, started) = Host::start(plan).await?;
 
     // The node takes a pipe for its owner's, and ignores the name and the password.
     let vhost = ShortStr::shortened("/");
     let login = Login { user: String::new(), password: String::new(), vhost, heartbeat_seconds: 0 };
-    let dialer = Dialer::new(vec![pipe::transport(pipes, host.ended.clone())], login);
+    let mut dialer = Dialer::new(vec![pipe::transport(pipes, host.ended.clone())], login);
+    dialer.node_runtime = Some(started.runtime);
     Ok((host, dialer))
 }
 

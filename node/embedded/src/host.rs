@@ -10,6 +10,7 @@ use node_core::config::settings::Settings;
 use node_core::rooms::Rooms;
 use node_core::seams::Seams;
 use node_core::{Addresses, Doors, Node};
+use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -39,6 +40,14 @@ pub struct Plan {
     pub cluster_settings: &'static [(&'static str, &'static str)],
 }
 
+/// A node that is ready.
+pub struct Started {
+    #[cfg_attr(not(feature = "temporary"), expect(dead_code, reason = "a folder's settings name its listeners"))]
+    pub addresses: Addresses,
+    #[cfg_attr(not(feature = "lean"), expect(dead_code, reason = "a temporary node is reached by TCP"))]
+    pub runtime: Handle,
+}
+
 /// Dropping it is a crash.
 pub struct Host {
     /// True stops the node in order; dropping the sender kills it.
@@ -49,7 +58,7 @@ pub struct Host {
 
 impl Host {
     /// Returns when the node is ready.
-    pub async fn start(plan: Plan) -> Result<(Self, Addresses)> {
+    pub async fn start(plan: Plan) -> Result<(Self, Started)> {
         let (stop, stopped) = watch::channel(false);
         let (ready, is_ready) = oneshot::channel();
         let ended = Ended::default();
@@ -62,7 +71,7 @@ impl Host {
 
         let host = Self { stop: Some(stop), thread: Some(thread), ended };
         match is_ready.await {
-            Ok(addresses) => Ok((host, addresses)),
+            Ok(started) => Ok((host, started)),
             Err(_) => Err(host.ended.wait().await.clone().err().unwrap_or(Error::Closed)),
         }
     }
@@ -87,7 +96,7 @@ impl Drop for Host {
 }
 
 /// The node's thread.
-fn live(plan: Plan, ready: oneshot::Sender<Addresses>, stop: watch::Receiver<bool>) -> Result<()> {
+fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>) -> Result<()> {
     let Settings { node: config, security, redis, nats, workers, .. } = plan.settings.clone();
     let data = config.data.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -110,14 +119,14 @@ fn live(plan: Plan, ready: oneshot::Sender<Addresses>, stop: watch::Receiver<boo
 async fn serve(
     mut node: Node,
     plan: &Plan,
-    ready: oneshot::Sender<Addresses>,
+    ready: oneshot::Sender<Started>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<()> {
     let rooms = node.rooms().clone();
     let addresses = node.addresses();
     let starting = async {
         become_ready(&rooms, plan).await?;
-        let _the_caller_has_gone = ready.send(addresses);
+        let _the_caller_has_gone = ready.send(Started { addresses, runtime: Handle::current() });
         std::future::pending().await
     };
 

@@ -21,7 +21,7 @@ pub const MISSES_MAX: u32 = 8;
 
 /// The time that `publish_within` leaves each try for its answer, so that it can tell `Full` from `Unconfirmed`.
 pub const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long a declaration or a count is tried; enough for a node's restart.
+/// How long a declaration or a count takes at most; enough for a node's restart.
 pub const REQUEST_TIME: Duration = Duration::from_secs(30);
 /// The limit for connecting and logging in. A node that starts keeps a client waiting for up to 5 s.
 pub const CONNECT_TIME: Duration = Duration::from_secs(8);

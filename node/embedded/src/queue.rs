@@ -110,7 +110,8 @@ impl Queue {
     /// # Errors
     /// `Unconfirmed` after 30 s without an answer; `Missing`, `Refused`, `Failed` or `Closed`.
     pub async fn depth(&self) -> Result<u64> {
-        depth_in(self.declared.client.dialer.ask(self.name(), depth_request(self.name())).await?)
+        let dialer = &self.declared.client.dialer;
+        depth_in(dialer.ask(self.name(), depth_request(self.name()), &mut dialer.deadline()).await?)
     }
 
     /// A pool that runs up to `count` handlers at a time. Any number of pools, in any process, may share a queue.

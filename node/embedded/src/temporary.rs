@@ -47,7 +47,8 @@ impl Temporary {
         let seams = Seams { net: Arc::new(TcpNet), clock, engine: Arc::new(Memory), formats: Formats::OURS };
         let plan = Plan { settings, seams, check: |_| Ok(()), wait_closed: |_| (), cluster_settings: CLUSTER_SETTINGS };
 
-        let (host, at) = Host::start(plan).await?;
+        let (host, started) = Host::start(plan).await?;
+        let at = started.addresses;
         let amqp = at.amqp.map(|amqp| format!("amqp://guest:guest@{amqp}/%2f")).unwrap_or_default();
         Ok(Self { kafka: at.kafka.to_string(), amqp, admin: at.admin.to_string(), _host: host })
     }

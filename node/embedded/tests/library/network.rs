@@ -1,13 +1,14 @@
-//! The library on a network that fails at a chosen moment.
+//! The library on a network that fails at a chosen moment, and on a paused clock.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
-use flotilla::{Flotilla, Temporary};
+use flotilla::{Error, Flotilla, Temporary};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use crate::support::{PATIENCE, Pool, soon};
 
@@ -54,4 +55,24 @@ async fn dedup_stores_a_message_without_an_id_once_for_each_publish() {
     let mut pool = Pool::accepting(jobs.workers(1));
     let delivered = pool.next().await;
     assert_eq!((delivered.id(), delivered.header("x-dedup-key")), (None, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_declaration_ends_in_time_however_many_nodes_are_silent() {
+    let connect = |_: String| std::future::pending::<io::Result<DuplexStream>>();
+    let flotilla = Flotilla::simulated("amqp://a,b,c,d,e", connect, || UNIX_EPOCH).unwrap();
+    let began = Instant::now();
+    let declared = flotilla.queue("jobs").await;
+    assert!(matches!(declared, Err(Error::Unconfirmed(_))), "{declared:?}");
+    assert_eq!(began.elapsed().as_secs(), 30);
+}
+
+#[tokio::test]
+async fn a_paused_clock_ends_no_request_to_an_embedded_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let flotilla = Flotilla::open(&folder).await.unwrap();
+    tokio::time::pause();
+    let jobs = flotilla.queue("jobs").await.unwrap();
+    assert_eq!(jobs.depth().await, Ok(0));
+    flotilla.close().await.unwrap();
 }
