@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "A bound stops the work of a queue or a named cursor, as when hot keys fill the look-ahead of order by key. `flotilla cluster health` names it, and says what to do."
           runbook: docs/runbook.md#a-bound-stops-a-queue
+      - alert: ClockWrong
+        expr: max by (cluster_id) (flotilla:findings{kind=~"clock_wrong|clocks_differ"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The clocks of the nodes differ by more than a minute. `flotilla cluster health` names the nodes: set their clocks by NTP, before a second wrong clock makes messages expire early."
+          runbook: docs/runbook.md#a-clock-is-wrong
       - alert: QuarantinedReplica
         expr: sum by (cluster_id) (flotilla_quarantined_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m

@@ -83,6 +83,7 @@ bugs! {
     PriorityInverted = "messages of the lowest priority are delivered first",
     ExpiryEarly = "messages expire after half of their time",
     WallClockFollowed = "what waits in a queue is judged by the wall clock of its leader, right or wrong (a message waits for an hour, or dies young)",
+    TieTakesEarlierClock = "of two clocks that differ a node goes by the earlier, and stamps by it too (one slow clock and a restart delete fresh messages)",
     CopiesForgotten = "the header CC counts at the first exchange only (confirmed messages are in no queue)",
     LimitUnasked = "a message ends after 20 redeliveries though nobody named a limit (a requeue storm empties the queue)",
     LossUncounted = "a consumer that dies with a message does not count towards the delivery limit (the message kills workers for ever)",

@@ -218,6 +218,20 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a clock is wrong, and for a while no majority says which
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="clock_wrong"}', values: 0 0 1 1 0 0 1x5 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="clocks_differ"}', values: 0 0 0 0 1 1 0x5 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="clock_wrong"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ClockWrong", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ClockWrong", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a founder has not registered
     interval: 1m
     input_series:

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
+use crate::peer::clock::SharedClock;
 use crate::router::{AppendBudget, LocalPartition, Router};
-use crate::seams::Clock;
 use crate::tasks::Tasks;
 
 pub use ask::{AskError, Gathered};
@@ -51,7 +51,7 @@ pub struct PartitionRef {
 pub struct Base {
     pub(crate) config: Config,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<SharedClock>,
     /// Where every group is.
     pub(crate) router: Arc<Router>,
     pub(crate) peers: Arc<Peers>,
@@ -89,7 +89,7 @@ impl Base {
         &self.metrics
     }
 
-    pub fn clock(&self) -> &Arc<dyn Clock> {
+    pub fn clock(&self) -> &Arc<SharedClock> {
         &self.clock
     }
 

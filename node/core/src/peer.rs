@@ -36,6 +36,7 @@ use futures::future::BoxFuture;
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use raft::{Lane, TransportError};
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
 use crate::seams::formats::BASELINE;
@@ -52,6 +53,8 @@ use questions::Question;
 
 /// How long a bootstrap request waits for its answer: a join includes a controller commit.
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a starting node waits for the first heartbeat of a running node, which has to connect anew.
+const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
@@ -61,6 +64,8 @@ pub struct Peers {
     /// Weak, because the services hold the rooms, which hold the peers.
     own_services: OnceLock<Weak<dyn Services>>,
     links: Mutex<BTreeMap<NodeId, Arc<Pair>>>,
+    /// Set by the first heartbeat. Until then nothing has checked this machine's clock.
+    heard: Arc<SetOnce<()>>,
 }
 
 struct Pair {
@@ -75,7 +80,24 @@ struct Pair {
 impl Peers {
     pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, tasks: Tasks, stop: Stop) -> Self {
         let connector = Arc::new(Connector::new(net, directory));
-        Self { connector, tasks, stop, own_services: OnceLock::new(), links: Mutex::default() }
+        Self {
+            connector,
+            tasks,
+            stop,
+            own_services: OnceLock::new(),
+            links: Mutex::default(),
+            heard: Arc::new(SetOnce::new()),
+        }
+    }
+
+    /// A heartbeat has arrived, and the node's clock knows of it.
+    pub fn note_heartbeat(&self) {
+        let _set_once = self.heard.set(());
+    }
+
+    /// Waits until a heartbeat has arrived, or no other node seems to run. The time already `waited` counts.
+    pub(crate) async fn first_heartbeat(&self, waited: Duration) {
+        let _or_alone = timeout(FIRST_HEARTBEAT_TIMEOUT.saturating_sub(waited), self.heard.wait()).await;
     }
 
     /// Lets `services` answer the questions that this node asks itself, for as long as the listener holds them.
@@ -229,9 +251,17 @@ impl raft::Transport for Peers {
             head: request.head,
             body: request.body,
         });
+        // A leader stamps and expires by its clock, so no answer may make this node lead before that is checked. The
+        // controller expires nothing, and has to run for nodes to learn each other's addresses.
+        let unheard = (group != GroupId::CONTROLLER && !self.heard.initialized()).then(|| self.heard.clone());
         Box::pin(async move {
             match answer.await {
-                Ok(frame) => Ok(raft::Frame { head: frame.head, body: frame.body }),
+                Ok(frame) => {
+                    if let Some(heard) = unheard {
+                        heard.wait().await;
+                    }
+                    Ok(raft::Frame { head: frame.head, body: frame.body })
+                }
                 Err(Failure::Unreachable(reason)) => Err(TransportError::Unreachable { node: to, reason }),
                 Err(Failure::Broken(reason)) => Err(TransportError::Broken { node: to, reason }),
                 Err(Failure::Refused(refusal)) => Err(TransportError::Broken { node: to, reason: refusal.to_string() }),

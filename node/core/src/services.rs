@@ -7,7 +7,7 @@ use model::named::Report;
 use model::{GroupId, NodeId};
 
 use crate::cluster::bootstrap::Bootstrap;
-use crate::peer::clock::SharedClock;
+use crate::peer::clock::ClockReport;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
@@ -22,8 +22,6 @@ use crate::router::{PeerState, Router};
 pub struct NodeServices {
     /// The boot id, which changes with every start of the node's process.
     pub boot: u64,
-    /// Receives the times that heartbeats report.
-    pub clock: Arc<SharedClock>,
     pub groups: raft::RaftGroups,
     /// Where heartbeats are noted.
     pub router: Arc<Router>,
@@ -70,9 +68,13 @@ impl Services for NodeServices {
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {
         let Heartbeat { boot, hears, image_version, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
         let leads = leads.map(|leads| leads.into_iter().collect());
-        if let Some(wall_ms) = wall_ms {
-            self.clock.heard(from, wall_ms);
+        if let Some(smoothed_ms) = wall_ms {
+            let ahead_ms = outlook.as_ref().map_or(0, |outlook| outlook.machine_ahead_seconds.saturating_mul(1_000));
+            let machine_ms = smoothed_ms.saturating_add(ahead_ms);
+            self.rooms.clock().heard(from, ClockReport { smoothed_ms, machine_ms });
         }
+        self.rooms.peers.note_heartbeat();
+
         let slack = std::time::Duration::from_millis(outlook.as_ref().map_or(0, |outlook| outlook.slack_ms.into()));
         self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
         let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping, image_version, slack };

@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::support::node::until;
 
 /// Answers each request with its own bytes and notes the order in which they came.
 #[derive(Default)]
@@ -105,6 +106,7 @@ fn frame(head: &[u8], body: Vec<Bytes>) -> Frame {
 }
 
 async fn connected(peers: &Peers) {
+    peers.note_heartbeat();
     let until = tokio::time::Instant::now() + PATIENCE;
     while peers.call(NodeId(2), Lane::Append, GroupId(7), frame(&[0], vec![])).await.is_err() {
         assert!(tokio::time::Instant::now() < until, "no connection");
@@ -130,6 +132,20 @@ async fn requests_arrive_in_order_and_large_bodies_come_back() {
     assert_eq!(answer.body.concat(), body.concat(), "a frame above the budget passes too");
     let refused = peers.call(NodeId(2), Lane::Control, GroupId(7), frame(&[255], vec![]));
     assert!(matches!(refused.await, Err(TransportError::Broken { .. } | TransportError::Unreachable { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_controller_gets_answers_before_a_heartbeat_has_checked_the_clock() {
+    let (address, _, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
+    let (_stopper, stop) = Stop::channel();
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
+    let call = |group| peers.call(NodeId(2), Lane::Append, group, frame(&[0], vec![]));
+    until("an answer for the controller", || async { call(GroupId::CONTROLLER).await.ok() }).await;
+
+    let mut held = call(GroupId(7));
+    assert!(timeout(Duration::from_millis(200), &mut held).await.is_err());
+    peers.note_heartbeat();
+    assert!(held.await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread")]

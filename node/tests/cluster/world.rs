@@ -16,7 +16,7 @@ use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, 
 use node::log::{AppendRequest, AppendResult, ReadRequest};
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
-use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
+use node::seams::{Clock, EngineFactory, Seams, SystemClock, TcpNet};
 use node::{Error as NodeError, Node};
 use storage::Engine;
 use storage::engine::sim::SimDisk;
@@ -35,12 +35,29 @@ impl EngineFactory for Disk {
     }
 }
 
+/// The machine's clocks, with the wall clock ahead by this many ms.
+struct ShiftedClock(SystemClock, i64);
+
+impl Clock for ShiftedClock {
+    fn wall_ms(&self) -> i64 {
+        self.0.wall_ms() + self.1
+    }
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+    fn uptime(&self) -> Duration {
+        self.0.uptime()
+    }
+}
+
 /// Ports and disks, by node id.
 pub struct World {
     peers: BTreeMap<u32, SocketAddr>,
     pub disks: BTreeMap<u32, SimDisk>,
     /// The formats of the nodes that run an older build.
     pub formats: BTreeMap<u32, Formats>,
+    /// How far the wrong clocks are ahead.
+    pub clocks_ahead_ms: BTreeMap<u32, i64>,
     pub expect: u32,
     pub seeds: Vec<u32>,
 }
@@ -52,7 +69,14 @@ impl World {
         let _only_once = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let peers = (1..=nodes).map(|node| (node, free_address())).collect();
         let disks = (1..=nodes).map(|node| (node, SimDisk::new(u64::from(node)))).collect();
-        Self { peers, disks, formats: BTreeMap::new(), expect, seeds: (1..=expect).collect() }
+        Self {
+            peers,
+            disks,
+            formats: BTreeMap::new(),
+            clocks_ahead_ms: BTreeMap::new(),
+            expect,
+            seeds: (1..=expect).collect(),
+        }
     }
 
     /// Gives every node a new address.
@@ -88,7 +112,8 @@ impl World {
 
     pub async fn start_with(&self, config: Config) -> Result<Node, NodeError> {
         let engine = Arc::new(Disk(self.disks[&config.node_id].clone()));
-        let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
+        let ahead_ms = self.clocks_ahead_ms.get(&config.node_id).copied().unwrap_or(0);
+        let (net, clock) = (Arc::new(TcpNet), Arc::new(ShiftedClock(SystemClock::new(), ahead_ms)));
         let formats = self.formats.get(&config.node_id).copied().unwrap_or(Formats::OURS);
         let seams = Seams { net, clock, engine, formats };
         Node::start(config, seams).await

@@ -93,14 +93,16 @@ impl Checkpoints {
     /// moved the log start to the log end.
     pub(crate) fn is_due(&mut self, machine: &PartitionMachine, leader_ts: i64, emptied: bool) -> bool {
         let state = machine.state();
-        let (before, size) = self.marks.back().map_or((0, 0), |(mark, bytes)| (mark.position, *bytes));
-        let fresh = state.log_bytes.saturating_sub(before);
+        let (last, size) = self.marks.back().copied().unwrap_or_default();
+        let fresh = state.log_bytes.saturating_sub(last.position);
         if fresh == 0 {
             return false;
         }
+        // While the nodes' clocks differ, entries have the earliest and the latest time in turn. Each step forward
+        // would look like the end of a segment, if a segment could begin before the last one has ended.
         let began = match leader_ts {
             0 => self.began,
-            now => Some(*self.began.get_or_insert(now)),
+            now => Some(*self.began.get_or_insert(now.max(last.leader_ts))),
         };
         let old = began.is_some_and(|began| leader_ts.saturating_sub(began) >= self.segment.ms);
         let share = CHECKPOINT_SHARE.saturating_mul(size);

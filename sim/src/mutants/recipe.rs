@@ -121,6 +121,7 @@ fn recipe(bug: Bug) -> Recipe {
         SettledBeforeCommit => Recipe::new(&[Queues], &[NEW_LEADERS, SLOW_DISKS]),
         PublishedAgain => Recipe::new(&[Queues], &[LOST_CLIENTS]),
         WallClockFollowed => Recipe::new(&[Queues], &[CLOCK_JUMPS]),
+        TieTakesEarlierClock => Recipe::new(&[Queues], &[CLOCK_JUMPS, RESTARTS, DEATHS]),
         BytesEstimated | HungConsumerFed => Recipe::new(&[Probes], &[]),
         BlockedPublishDropped => Recipe::new(&[Probes], &[FULL_DISKS]),
         PlacesForgotten => Recipe::new(&[Probes], &[TRANSFERS]),

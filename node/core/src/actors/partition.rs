@@ -114,6 +114,11 @@ impl Actor for Partition {
     type Arguments = Assignment;
 
     async fn pre_start(&self, myself: ActorRef<Message>, assignment: Assignment) -> Result<State, ActorProcessingErr> {
+        // An only voter leads as soon as it opens, and would expire messages by a clock that nothing has checked.
+        if self.is_only_voter_among_nodes(assignment.group) {
+            self.context.peers.first_heartbeat(self.context.router.uptime()).await;
+        }
+
         let opening_permit = match assignment.opens_at_once {
             true => None,
             false => Some(self.context.openings.clone().acquire_owned().await?),
@@ -218,6 +223,12 @@ impl Partition {
                 let _stopping = myself.cast(Message::TaskFailed(panicked));
             }
         })
+    }
+
+    /// Whether the group has one voter, and the cluster has further nodes.
+    fn is_only_voter_among_nodes(&self, group: GroupId) -> bool {
+        let image = self.context.image.borrow();
+        image.nodes.len() > 1 && image.placed(group).is_some_and(|placed| placed.before().count() == 1)
     }
 
     /// Opens the Raft group. Closes it first, since a failed actor may have left it open.
@@ -368,7 +379,7 @@ impl Partition {
                 continue;
             }
 
-            let entries = pack(jobs, self.context.clock.wall_ms());
+            let entries = pack(jobs, self.context.clock.now());
             let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
             let decided = state.local.raft().propose(payloads);
             state.linger.proposed(bytes);

@@ -8,8 +8,8 @@ use tokio::sync::{Semaphore, watch};
 use super::policies::Policies;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
+use crate::peer::clock::SharedClock;
 use crate::router::{AppendBudget, Router};
-use crate::seams::Clock;
 use crate::tasks::Tasks;
 
 pub struct Context {
@@ -28,7 +28,7 @@ pub struct Context {
     /// The limits of a coordinator shard that is led here.
     pub shard_bounds: model::coordinator::Bounds,
     /// Time of day for the entries.
-    pub clock: Arc<dyn Clock>,
+    pub clock: Arc<SharedClock>,
     pub metrics: Arc<Metrics>,
     /// Permits that limit how many Raft groups open and elect at a time.
     pub openings: Arc<Semaphore>,

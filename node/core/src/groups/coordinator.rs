@@ -240,7 +240,7 @@ impl Coordinator {
         if self.in_flight.is_some() || self.queue.is_empty() || self.term.is_none() {
             return;
         }
-        let now_ms = self.context.clock.wall_ms();
+        let now = self.context.clock.now();
         let mut bytes = 0;
         let mut growth = 0;
         let (mut payloads, mut afters) = (Vec::new(), Vec::new());
@@ -265,7 +265,10 @@ impl Coordinator {
                 Ok((body, adds)) => {
                     bytes += body.len();
                     growth += adds;
-                    payloads.push(Payload::command(Tag::Coordinator, now_ms, body));
+                    // One command expires by its entry's time. The others store that time in groups and offsets.
+                    let expires = matches!(command, Command::ExpireOffsets(_));
+                    let leader_ts = if expires { now.earliest_ms } else { now.latest_ms };
+                    payloads.push(Payload::command(Tag::Coordinator, leader_ts, body));
                     afters.push((group, after));
                 }
                 Err(refusal) => self.refuse(&group, after, &refusal.into()),

@@ -6,6 +6,7 @@ use model::cursor::MessageMeta;
 use model::machine::{AppendReply, Reply};
 use raft::{ProposeError, Proposed};
 
+use crate::peer::clock::TimeOfDay;
 use crate::router::{AppendJob, Committed, Refused};
 
 /// Bytes and batches in one entry, unless a single job has more.
@@ -65,17 +66,17 @@ impl Open {
     }
 }
 
-/// Puts jobs into entries of the time `now_ms`.
-pub fn pack(jobs: Vec<AppendJob>, now_ms: i64) -> Vec<(Payload, Packed)> {
+/// Puts jobs into entries. Apply expires by an entry's time, which is therefore the earliest; batches get the latest.
+pub fn pack(jobs: Vec<AppendJob>, now: TimeOfDay) -> Vec<(Payload, Packed)> {
     let mut entries = Vec::new();
     let mut open = Open::default();
     for job in jobs {
         if !open.has_room(&job) {
-            entries.extend(std::mem::take(&mut open).close(now_ms));
+            entries.extend(std::mem::take(&mut open).close(now.earliest_ms));
         }
-        open.add(job, now_ms);
+        open.add(job, now.latest_ms);
     }
-    entries.extend(open.close(now_ms));
+    entries.extend(open.close(now.earliest_ms));
     entries
 }
 
@@ -140,6 +141,8 @@ mod tests {
     use super::*;
     use crate::router::AppendBudget;
 
+    const NOW: TimeOfDay = TimeOfDay { earliest_ms: 5, latest_ms: 9 };
+
     type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
     fn job(batches: usize, bytes_each: usize) -> (AppendJob, Outcome) {
@@ -157,17 +160,17 @@ mod tests {
     #[test]
     fn small_jobs_share_an_entry_and_large_ones_do_not() {
         let jobs = [(1, 100), (2, 100), (1, 1 << 20), (1, 50), (255, 1), (2, 1)];
-        let entries = pack(jobs.map(|(batches, bytes)| job(batches, bytes).0).into(), 5);
+        let entries = pack(jobs.map(|(batches, bytes)| job(batches, bytes).0).into(), NOW);
         let shape: Vec<_> = entries.iter().map(|(payload, packed)| (payload.body.len(), packed.0.len())).collect();
         assert_eq!(shape, [(3, 2), (1, 1), (256, 2), (2, 1)]);
-        assert!(pack(Vec::new(), 5).is_empty());
+        assert!(pack(Vec::new(), NOW).is_empty());
     }
 
     #[test]
     fn notes_are_of_their_batches() {
         let note = |priority| Some(MessageMeta { priority: Some(priority), ..MessageMeta::default() });
         let said = |note, batches| AppendJob { note, ..job(batches, 10).0 };
-        let (payload, _) = pack(vec![said(None, 2), said(note(7), 1), said(note(9), 1)], 5).remove(0);
+        let (payload, _) = pack(vec![said(None, 2), said(note(7), 1), said(note(9), 1)], NOW).remove(0);
         let at = |ordinal, note: Option<MessageMeta>| MessageMeta { ordinal, ..note.unwrap() };
         let expected =
             Payload::append_queue(5, Flags::AMQP, vec![Bytes::from(vec![7; 10]); 4], &[at(2, note(7)), at(3, note(9))]);
@@ -175,11 +178,17 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_is_stamped_with_the_latest_time_and_its_entry_has_the_earliest() {
+        let (payload, packed) = pack(vec![AppendJob { stamp: true, ..job(1, 10).0 }], NOW).remove(0);
+        assert_eq!((payload.header().unwrap().leader_ts, packed.0[0].stamped_ms), (5, Some(9)));
+    }
+
+    #[test]
     fn every_job_gets_its_own_replies() {
         let (first, mut first_outcome) = job(1, 10);
         let (second, mut second_outcome) = job(2, 10);
         let (third, mut third_outcome) = job(1, 10);
-        let (_, packed) = pack(vec![first, second, third], 5).remove(0);
+        let (_, packed) = pack(vec![first, second, third], NOW).remove(0);
         let refused = AppendError::OutOfOrderSequence { first: 9, last: 3 };
         answer(
             packed,
@@ -204,7 +213,7 @@ mod tests {
             (ProposeError::Busy, Refused::Busy),
         ] {
             let (one, mut outcome) = job(1, 10);
-            answer(pack(vec![one], 5).remove(0).1, Err(error));
+            answer(pack(vec![one], NOW).remove(0).1, Err(error));
             assert_eq!(outcome.try_recv(), Ok(Err(expected)));
         }
     }

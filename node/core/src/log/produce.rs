@@ -95,7 +95,7 @@ impl Log {
         };
         let group = writable_group(topic, partition)?;
 
-        let now_ms = self.clock.wall_ms();
+        let now_ms = self.clock.stamp_ms();
         let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push_with_headers(now_ms, record.key, record.value, &Vec::from_iter(headers));
@@ -112,7 +112,7 @@ impl Log {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(group) else { return Ok(batch) };
         let rules = self.0.rules.rules(&image, topic, self.node_id());
-        BatchValidator::new(self.clock.wall_ms(), batch.len()).check(batch, rules)
+        BatchValidator::new(self.clock.stamp_ms(), batch.len()).check(batch, rules)
     }
 
     /// Appends the batch that [`AdmittedRecord::send`] sent to this node, and returns its offset.
@@ -120,7 +120,7 @@ impl Log {
         let image = self.image();
         let (topic, index) = image.partition_of_group(group).ok_or(Error::UnknownPartition)?;
         let records = Bytes::from(batch);
-        let admission = BatchValidator::new(self.clock.wall_ms(), records.len());
+        let admission = BatchValidator::new(self.clock.stamp_ms(), records.len());
         // The node that the record came through has asked.
         let topic = Permit::node(&**topic);
         let request = ProduceRequest { image: &image, topic, partition: index.0, records, timeout: Append::WITHIN };

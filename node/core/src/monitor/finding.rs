@@ -51,6 +51,10 @@ pub enum Finding {
     UnderReplicated { partitions: u64 },
     /// A node keeps standing still, so that failovers wait longer.
     NodeStalls { node: u32 },
+    /// The clock of a node is far from the time of the majority. A clock that is behind is ahead by less than 0.
+    ClockWrong { node: u32, ahead_seconds: i64 },
+    /// The clocks of two nodes are far apart, the earlier first, and no majority says which is right.
+    ClocksDiffer { nodes: [u32; 2], seconds: u64 },
     /// These topics have two replicas, and stop while either is away.
     TwoReplicas { topics: Vec<String> },
     /// These topics have one replica, although there are more nodes.
@@ -72,7 +76,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 16] = [
+pub(super) const MEASURED: [FindingKind; 18] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -86,6 +90,8 @@ pub(super) const MEASURED: [FindingKind; 16] = [
     problem("founders_missing"),
     warning("under_replicated"),
     warning("node_stalls"),
+    warning("clock_wrong"),
+    warning("clocks_differ"),
     warning("two_replicas"),
     warning("one_replica"),
     warning("bound_reached"),
@@ -115,6 +121,8 @@ impl Finding {
             Self::FoundersMissing { .. } => problem("founders_missing"),
             Self::UnderReplicated { .. } => warning("under_replicated"),
             Self::NodeStalls { .. } => warning("node_stalls"),
+            Self::ClockWrong { .. } => warning("clock_wrong"),
+            Self::ClocksDiffer { .. } => warning("clocks_differ"),
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
             Self::BoundReached { .. } => warning("bound_reached"),
@@ -140,6 +148,7 @@ impl Finding {
             | Self::NodeDown { node }
             | Self::NodeUnready { node, .. }
             | Self::NodeStalls { node }
+            | Self::ClockWrong { node, .. }
             | Self::Drained { node }
             | Self::Leaving { node } => Some(*node),
             _ => None,
@@ -169,6 +178,13 @@ impl Finding {
             Self::FoundersMissing { nodes } => format!("{nodes} of the founding nodes did not register yet"),
             Self::UnderReplicated { partitions: count } => format!("{} a replica missing", partitions(*count)),
             Self::NodeStalls { node } => format!("node {node} keeps standing still, so failovers wait longer"),
+            Self::ClockWrong { node, ahead_seconds } => {
+                let direction = if *ahead_seconds < 0 { "behind" } else { "ahead" };
+                format!("the clock of node {node} is {} s {direction}", ahead_seconds.unsigned_abs())
+            }
+            Self::ClocksDiffer { nodes: [earlier, later], seconds } => {
+                format!("the clock of node {later} is {seconds} s ahead of the clock of node {earlier}")
+            }
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
             Self::BoundReached { reached } => bounds::what(reached),
@@ -194,6 +210,8 @@ impl Finding {
             Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
             Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
             Self::NodeStalls { .. } => "Give it processor time, or raise `raft.node_dead_after` on all nodes.",
+            Self::ClockWrong { .. } => "Set it by NTP, before a second clock goes wrong.",
+            Self::ClocksDiffer { .. } => "Set both by NTP. Until most clocks agree, expiry and delays may be late.",
             Self::TwoReplicas { .. } => RAISE_REPLICAS,
             Self::OneReplica { .. } => {
                 "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."

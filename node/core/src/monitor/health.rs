@@ -13,6 +13,7 @@ use super::finding::{Finding, MEASURED, Severity};
 use crate::cluster::NodeReport;
 use crate::cursors::ReachedBound;
 use crate::metrics::{FindingLabel, NodeLabel};
+use crate::peer::clock::ClockFault;
 use crate::peer::requests::Sizes;
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
@@ -98,6 +99,7 @@ impl Monitor {
         findings.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
 
         self.judge_nodes(nodes, &mut findings);
+        self.judge_clocks(&mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
         findings.extend(reached.into_iter().map(|reached| Finding::BoundReached { reached }));
         findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
@@ -145,6 +147,17 @@ impl Monitor {
                 findings.push(Finding::SharedAddress { nodes: [other, node], address: report.kafka.clone() });
             }
         }
+    }
+
+    fn judge_clocks(&self, findings: &mut Vec<Finding>) {
+        findings.extend(self.clock().faults(self.node_id()).into_iter().map(|fault| match fault {
+            ClockFault::Wrong { node, ahead_ms } => {
+                Finding::ClockWrong { node: node.0, ahead_seconds: ahead_ms / 1_000 }
+            }
+            ClockFault::Differ { nodes, by_ms } => {
+                Finding::ClocksDiffer { nodes: nodes.map(|node| node.0), seconds: by_ms / 1_000 }
+            }
+        }));
     }
 
     fn judge_replicas(&self, nodes: usize, findings: &mut Vec<Finding>) {

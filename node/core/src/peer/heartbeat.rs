@@ -9,6 +9,7 @@ use model::NodeId;
 use tokio::time::MissedTickBehavior;
 
 use super::Peers;
+use super::clock::SharedClock;
 use super::frame::{Frame, Kind, Service};
 use super::messages::{Heartbeat, Outlook};
 use crate::router::{Leads, Router};
@@ -31,8 +32,14 @@ struct News<'a> {
     leads: &'a Leads,
 }
 
-/// Never returns. `now` builds the heartbeat without what the router knows.
-pub async fn run(peers: Arc<Peers>, router: Arc<Router>, every: Duration, now: impl Fn() -> Heartbeat + Send) {
+/// Never returns. `now` builds the heartbeat without what the router and the clock know.
+pub async fn run(
+    peers: Arc<Peers>,
+    router: Arc<Router>,
+    clock: &SharedClock,
+    every: Duration,
+    now: impl Fn() -> Heartbeat + Send,
+) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut last_sent: BTreeMap<NodeId, LastSent> = BTreeMap::new();
@@ -40,13 +47,15 @@ pub async fn run(peers: Arc<Peers>, router: Arc<Router>, every: Duration, now: i
         ticks.tick().await;
         router.tick();
         router.check_links();
-        let mut heartbeat = now();
+        let time = clock.report();
+        let mut heartbeat = Heartbeat { wall_ms: Some(time.smoothed_ms), ..now() };
         let leads = router.leads();
         let me = peers.directory().node();
         let others: Vec<NodeId> =
             peers.directory().members().iter().map(|member| member.node).filter(|node| *node != me).collect();
         let hears = others.iter().copied().filter(|node| router.is_alive(*node)).collect();
-        let outlook = Outlook { hears, slack_ms: router.slack().as_millis() as u32 }.encode();
+        let machine_ahead_seconds = (time.machine_ms - time.smoothed_ms) / 1_000;
+        let outlook = Outlook { hears, slack_ms: router.slack().as_millis() as u32, machine_ahead_seconds }.encode();
 
         for node in others {
             heartbeat.hears = router.hears(node);

@@ -38,7 +38,7 @@ pub struct Heartbeat {
     pub stopping: bool,
     /// All groups that the sender leads, or `None` if the list has not changed.
     pub leads: Option<Vec<(GroupId, Led)>>,
-    /// The sender's wall clock; `None` in peer format 14.
+    /// The sender's wall clock, with its jumps smoothed out; `None` in peer format 14.
     pub wall_ms: Option<i64>,
 }
 
@@ -50,6 +50,9 @@ pub struct Outlook {
     /// How much longer to wait for the sender, which keeps standing still.
     #[serde(default, skip_serializing_if = "model::named::is_default")]
     pub slack_ms: u32,
+    /// How far the sender's wall clock is ahead of [`Heartbeat::wall_ms`], after it was set.
+    #[serde(default, skip_serializing_if = "model::named::is_default")]
+    pub machine_ahead_seconds: i64,
 }
 
 impl Outlook {

@@ -191,7 +191,7 @@ impl Redrive<'_> {
         }
 
         let target = access.authorize(self.caller, Write, target)?;
-        let batch = content.to_batch(self.queues.clock().wall_ms())?;
+        let batch = content.to_batch(self.queues.clock().stamp_ms())?;
         let priority = content.properties.read().priority;
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         Ok((target, Message { batch, options, unconfirmed: false }))

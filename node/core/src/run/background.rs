@@ -58,10 +58,9 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
 }
 
 fn peer_server(parts: &Parts) -> Arc<Server> {
-    let Parts { rooms, context, clock, bootstrap, .. } = parts;
+    let Parts { rooms, context, bootstrap, .. } = parts;
     let services: Arc<dyn listener::Services> = Arc::new(NodeServices {
         boot: context.boot,
-        clock: clock.clone(),
         groups: context.groups.clone(),
         router: context.router.clone(),
         rooms: rooms.clone(),
@@ -84,7 +83,6 @@ fn peer_server(parts: &Parts) -> Arc<Server> {
 
 fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
     let rooms = parts.rooms.clone();
-    let clock = parts.clock.clone();
     let closed = parts.closed.clone();
 
     async move {
@@ -97,9 +95,10 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
             disk_ok: closed.borrow().is_none() && !rooms.is_disk_low(),
             stopping: rooms.is_stopping(),
             leads: None,
-            wall_ms: Some(clock.own_ms()),
+            wall_ms: None,
         };
-        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.config().raft.node_heartbeat, now).await;
+        let every = rooms.config().raft.node_heartbeat;
+        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.clock(), every, now).await;
     }
 }
 

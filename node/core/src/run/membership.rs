@@ -89,6 +89,11 @@ async fn register(parts: &Parts, roster: &Roster) {
         return;
     }
 
+    // A member serves clients and stamps their records, which a slow clock would make look old.
+    if rooms.image().nodes.len() > 1 {
+        rooms.peers.first_heartbeat(Duration::ZERO).await;
+    }
+
     tracing::info!(cluster = roster.cluster, "this node is a member");
     if rooms.config().seeds.is_empty() && rooms.image().nodes.len() > 1 {
         tracing::warn!(

@@ -36,7 +36,6 @@ pub(super) struct Store {
 pub(super) struct Parts {
     pub rooms: Rooms,
     pub context: Arc<Context>,
-    pub clock: Arc<SharedClock>,
     pub bootstrap: Arc<Bootstrap>,
     pub engine: Arc<dyn storage::Engine>,
     /// Says why the store takes no more writes.
@@ -122,7 +121,7 @@ pub(super) fn build_rooms(
     let base = Arc::new(Base {
         config: config.clone(),
         metrics: context.metrics.clone(),
-        clock: clock.clone(),
+        clock,
         router: context.router.clone(),
         peers: peers.clone(),
         reader,
@@ -142,5 +141,5 @@ pub(super) fn build_rooms(
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());
-    Ok(Parts { rooms, context, clock, bootstrap, engine, closed, membership })
+    Ok(Parts { rooms, context, bootstrap, engine, closed, membership })
 }

@@ -306,7 +306,7 @@ impl SubjectSession {
             blind_keys: Vec::new(),
         };
 
-        let batch = content.to_batch(self.subjects.clock().wall_ms()).ok()?;
+        let batch = content.to_batch(self.subjects.clock().stamp_ms()).ok()?;
         let copy = cursors::Message { batch, options: PublishOptions::default(), unconfirmed: true };
         Some(
             join_all(

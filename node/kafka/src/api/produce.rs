@@ -44,7 +44,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let image = call.rooms().image();
     let refused = refusal_of_all(&request);
     let timeout = patience(acks, request.timeout_ms);
-    let mut admission = BatchValidator::new(call.rooms().clock().wall_ms(), frame_bytes);
+    let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
     }

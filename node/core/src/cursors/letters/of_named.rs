@@ -85,7 +85,7 @@ impl Outbox for OfNamed<'_> {
         headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
         let mut letter = BatchBuilder::new(Compression::None);
         letter.push_with_headers(
-            self.cursors.clock().wall_ms(),
+            self.cursors.clock().stamp_ms(),
             record.key.as_deref(),
             record.value.as_deref(),
             &headers,

@@ -71,7 +71,7 @@ impl OfQueue<'_> {
         let reason = self.set(|set| set.exception(offset).dead)??.reason;
         Some((
             Content::from_batch(batch, offset, queue)?,
-            Death { queue, reason, at_ms: self.cursors.clock().wall_ms() },
+            Death { queue, reason, at_ms: self.cursors.clock().stamp_ms() },
         ))
     }
 

@@ -83,7 +83,7 @@ impl Cursors {
         let queue = stream.queue().clone();
 
         let mut batch = marked(BatchBuilder::new(Compression::None));
-        batch.push_with_headers(self.clock().wall_ms(), entry.key, entry.value, entry.headers);
+        batch.push_with_headers(self.clock().stamp_ms(), entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
         if queue.is_partition() {
             batch = self.0.log.check_batch(queue.partition_group, batch)?;

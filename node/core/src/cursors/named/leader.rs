@@ -22,8 +22,8 @@ use tokio::time::timeout;
 use crate::cursors::{
     CursorStart, Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark, StreamCounters, TrimRequest, TrimStrategy,
 };
+use crate::peer::clock::SharedClock;
 use crate::peer::streams::{Call, CallError, Outcome};
-use crate::seams::Clock;
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
 const WAIT: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl Handle {
 
     /// Waits until the log has grown since `seen`; or until the cursor has a due message, or unread ones and something
     /// has happened since.
-    async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark, clock: &dyn Clock) -> Result<Outcome> {
+    async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark, clock: &SharedClock) -> Result<Outcome> {
         let until_news = |machine: &PartitionMachine| {
             let Some(name) = cursor else {
                 return Some(if machine.next_offset() > seen.next { Duration::ZERO } else { WAIT });

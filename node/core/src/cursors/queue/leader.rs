@@ -292,7 +292,7 @@ impl Leader {
         let end = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
         let keep = if self.pending.purges() { self.deliveries.dispatch().taken() } else { Ranges::default() };
         let pending = std::mem::take(&mut self.pending);
-        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.cursors.clock().wall_ms(), end, keep);
+        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.cursors.clock().now(), end, keep);
         self.in_flight = Some(in_flight);
         self.pending = rest;
     }

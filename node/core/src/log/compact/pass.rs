@@ -342,7 +342,7 @@ impl<'a> Pass<'a> {
         };
         let horizon_ms = match batch.horizon_ms {
             NO_HORIZON if tombstones => match self.task {
-                Task::Newest(rules) => now_ms.saturating_add(rules.tombstone_ms),
+                Task::Newest(rules) => self.log.clock.stamp_ms().saturating_add(rules.tombstone_ms),
                 Task::Needed | Task::Present => NO_HORIZON,
             },
             known => known,

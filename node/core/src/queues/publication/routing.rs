@@ -110,7 +110,7 @@ impl Publication {
         let heeds_keys = self.queues.may_heed_keys(&queues) || self.queues.may_heed_keys(&late);
         let key = if heeds_keys { self.key() } else { None };
         let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
-        let now_ms = self.queues.clock().wall_ms();
+        let now_ms = self.queues.clock().stamp_ms();
 
         let mut copies = Vec::with_capacity(queues.len() + late.len());
         if !queues.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::command::{Payload, Tag};
 use model::named::Named;
-use model::stream::{Batch, Change, Command, CursorRef, Reply, Rules, StreamRefusal};
+use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
 use tokio::time::sleep;
 
 use super::jobs::{Job, Waiting};
@@ -13,6 +13,7 @@ use super::ordered::{UNUSED, Windows};
 use super::takes::Planned;
 use crate::cursors::handle::commit;
 use crate::cursors::{Cursors, Handle};
+use crate::peer::clock::TimeOfDay;
 use crate::peer::streams::CallError;
 
 impl Cursors {
@@ -95,8 +96,7 @@ impl Cursors {
 
     /// `None` if the commands may not be committed.
     async fn propose(&self, handle: &Handle, commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
-        let body = storage::codec::encode(&Batch(commands));
-        match commit(handle.local.raft(), Payload::command(Tag::StreamBatch, self.clock().wall_ms(), body)).await {
+        match commit(handle.local.raft(), entry_of(commands, self.clock().now())).await {
             Ok(model::Reply::Stream(replies)) => Some(replies),
             outcome => {
                 tracing::debug!(group = handle.local.group().0, ?outcome, "the commands of a stream are not committed");
@@ -104,6 +104,26 @@ impl Cursors {
             }
         }
     }
+}
+
+/// Apply stamps deliveries and leases with the entry's time, so that is the latest. The leader has planned by the
+/// earliest time which leases are over; what apply judges by itself is moved back to that time here.
+fn entry_of(mut commands: Vec<Command>, now: TimeOfDay) -> Payload {
+    for command in &mut commands {
+        match command {
+            Command::Change(_, Change::Claim(claim)) if claim.terms.min_idle_ms > 0 => {
+                claim.terms.min_idle_ms = claim.terms.min_idle_ms.saturating_add(now.spread_ms());
+            }
+            Command::Change(_, Change::Settle(receipts)) => {
+                let at_once = LeaseVerdict::Release { delay_ms: 0 };
+                for receipt in receipts.iter_mut().filter(|receipt| receipt.verdict == at_once) {
+                    receipt.verdict = LeaseVerdict::Release { delay_ms: -now.spread_ms() };
+                }
+            }
+            _ => {}
+        }
+    }
+    Payload::command(Tag::StreamBatch, now.latest_ms, storage::codec::encode(&Batch(commands)))
 }
 
 /// The command that makes `changes` to the rules which the `earlier` commands of its entry leave.
@@ -121,7 +141,29 @@ fn configure(which: CursorRef, stored: Rules, earlier: &[Command], changes: &[(S
 
 #[cfg(test)]
 mod tests {
+    use model::stream::{Claim, Receipt, Terms};
+
     use super::*;
+
+    #[test]
+    fn leases_begin_at_the_latest_time_and_idle_times_count_to_the_earliest() {
+        let change = |change| Command::Change(CursorRef { number: 1, generation: 9 }, change);
+        let claim = |min_idle_ms| {
+            let terms = Terms { min_idle_ms, ..Terms::default() };
+            change(Change::Claim(Claim { consumer: "c".to_owned(), token: 1, messages: Vec::new(), terms }))
+        };
+        let release = |delay_ms| {
+            let verdict = LeaseVerdict::Release { delay_ms };
+            change(Change::Settle(vec![Receipt { offset: 0, deliveries: 1, verdict }]))
+        };
+
+        let now = TimeOfDay { earliest_ms: 1_000, latest_ms: 8_000 };
+        let expected = Batch(vec![claim(0), claim(7_030), release(-7_000), release(30)]);
+        assert_eq!(
+            entry_of(vec![claim(0), claim(30), release(0), release(30)], now),
+            Payload::command(Tag::StreamBatch, 8_000, storage::codec::encode(&expected))
+        );
+    }
 
     #[test]
     fn changes_of_rules_in_one_entry_add_up_for_each_cursor() {

@@ -189,7 +189,7 @@ impl Cursors {
         arrivals: &mut VecDeque<Arrival>,
         mut room: Option<Room>,
     ) -> Vec<Result<Taken, Unpublished>> {
-        let now_ms = self.clock.wall_ms();
+        let now = self.clock.now();
         let appended = handle.of_queue.recent();
         let is_crowded = handle.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
@@ -202,7 +202,7 @@ impl Cursors {
 
         while let Some(arrival) = arrivals.pop_front() {
             let resent = appended.find(&arrival.batch);
-            if resent.is_some() || handle.knows(&arrival, now_ms) {
+            if resent.is_some() || handle.knows(&arrival, now.earliest_ms) {
                 outcomes.push(Ok(Taken::Known(resent)));
                 continue;
             }
@@ -212,7 +212,7 @@ impl Cursors {
                 break;
             }
 
-            let mut note = handle.note(&arrival, now_ms);
+            let mut note = handle.note(&arrival, now.latest_ms);
             let Arrival { options, batch, letter, .. } = arrival;
             if surplus {
                 note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
-use model::cursor::ackset::{AckSetRefusal, Command, Config, Ranges, Reply, Settlement, Verdict};
+use model::cursor::ackset::{AckSet, AckSetRefusal, Command, Config, Ranges, Reply, Settlement, Verdict};
 use model::cursor::{Batch, CursorCommand, CursorRefusal};
 use model::planted::{self, Bug};
 use raft::ProposeError;
@@ -14,6 +14,7 @@ use storage::codec;
 
 use super::{CURSOR, ReplySender};
 use crate::cursors::handle;
+use crate::peer::clock::TimeOfDay;
 use crate::peer::queues::Response;
 
 /// Settlements in one entry; below the limit of a cursor command.
@@ -187,15 +188,22 @@ impl PendingCommit {
     pub(super) fn propose(
         mut self,
         raft: &raft::Group,
-        now_ms: i64,
+        now: TimeOfDay,
         end: i64,
         keep: Ranges,
     ) -> (InFlight, PendingCommit) {
         let rest = self.split();
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
-        let settlement = |(verdict, offsets): &(Verdict, BTreeSet<i64>)| Settlement {
-            verdict: *verdict,
-            ranges: Ranges::of(offsets.iter().map(|offset| (*offset, offset + 1))),
+        let settlement = |(verdict, offsets): &(Verdict, BTreeSet<i64>)| {
+            // Apply expires by the entry's time, and also counts delays from it. They must count from the latest time.
+            let later = match now.spread_ms() {
+                0 => None,
+                by_ms => {
+                    raft.partition(|machine| postponed(*verdict, offsets, machine.cursor(CURSOR)?, by_ms)).flatten()
+                }
+            };
+            let ranges = Ranges::of(offsets.iter().map(|offset| (*offset, offset + 1)));
+            Settlement { verdict: later.unwrap_or(*verdict), ranges }
         };
         let settlements: Vec<Settlement> = self.settlements.iter().map(settlement).collect();
         // Open comes first: the other commands need an open cursor.
@@ -212,7 +220,7 @@ impl PendingCommit {
             })
         }));
         commands.extend(others);
-        let payload = Payload::command(Tag::CursorBatch, now_ms, codec::encode(&Batch(commands)));
+        let payload = Payload::command(Tag::CursorBatch, now.earliest_ms, codec::encode(&Batch(commands)));
         let decided = Box::pin(commit(raft.clone(), payload));
         (InFlight { decided, pending: self, first_change }, rest)
     }
@@ -278,6 +286,15 @@ pub(super) fn needs_note(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Release { counted, delay_ms } if counted || delay_ms.is_some())
 }
 
+/// The verdict with a longer delay, if it delays its messages. They all wait as long as the one that has failed most.
+fn postponed(verdict: Verdict, offsets: &BTreeSet<i64>, cursor: &AckSet, by_ms: i64) -> Option<Verdict> {
+    let Verdict::Release { counted, delay_ms } = verdict else { return None };
+    let failures = offsets.iter().map(|offset| cursor.exception(*offset).failures).max()?.saturating_add(1);
+    let by_rule = cursor.config().backoff.filter(|_| counted).map(|backoff| backoff.delay_ms(failures));
+    let delay_ms = delay_ms.or(by_rule).filter(|delay_ms| *delay_ms > 0)?;
+    Some(Verdict::Release { counted, delay_ms: Some(delay_ms.saturating_add(by_ms)) })
+}
+
 async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
     match handle::commit(&raft, payload).await? {
         MachineReply::Cursors(replies) => Ok(replies),
@@ -324,9 +341,32 @@ pub(super) fn offsets(ranges: &Ranges) -> Vec<i64> {
 
 #[cfg(test)]
 mod tests {
+    use model::cursor::ackset::Backoff;
+    use model::machine::At;
     use tokio::sync::oneshot;
 
     use super::*;
+
+    #[test]
+    fn only_a_verdict_that_delays_is_postponed() {
+        let release = |counted, delay_ms| Verdict::Release { counted, delay_ms };
+        let backoff = Some(Backoff { first_ms: 100, max_ms: 800 });
+        let mut cursor = AckSet::default();
+        for command in [
+            Command::Configure(Config { backoff, ..Config::default() }),
+            Command::Publish { next: 2, facts: Vec::new() },
+            Command::Settle(vec![Settlement { verdict: release(true, None), ranges: Ranges::of([(1, 2)]) }]),
+        ] {
+            cursor.apply(At { index: 1, term: 1, leader_ts: 0 }, command, &mut Vec::new()).unwrap();
+        }
+
+        let later = |verdict| postponed(verdict, &BTreeSet::from([0, 1]), &cursor, 5_000);
+        assert_eq!(later(release(true, None)), Some(release(true, Some(5_200))));
+        assert_eq!(later(release(false, Some(7))), Some(release(false, Some(5_007))));
+        for at_once in [release(false, None), release(true, Some(0)), Verdict::Expire] {
+            assert_eq!(later(at_once), None);
+        }
+    }
 
     #[test]
     fn a_failed_commit_is_put_back_with_its_waiting_responders() {
