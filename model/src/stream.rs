@@ -22,6 +22,7 @@ mod rules;
 mod sizes;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
 pub use rules::{OrderedBy, Rules, RulesError};
 pub use sizes::Block;
+pub use upgrade::Upgraded;
 pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};
 
 use crate::cursor::ackset::OffsetSet;
@@ -67,6 +69,8 @@ pub struct StreamState {
     index: index::Index,
     cursors: cursors::Cursors,
     cost: cost::Cost,
+    /// Set once the log has the rules of storage level 5.
+    upgraded: Option<Upgraded>,
     touched: BTreeSet<Key>,
 }
 

@@ -3,7 +3,7 @@
 //! until it is given a level here. Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V4};
+use super::Level::{self, V4, V5};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
@@ -24,6 +24,7 @@ impl Command {
             Self::Open { rules: Named(rules), .. } => rules.level(),
             Self::Change(_, change) => change.level(),
             Self::Keep(Named(limits)) => limits.level(),
+            Self::Upgrade => V5,
         }
     }
 }

@@ -67,6 +67,10 @@ impl PartitionMachine {
                 self.trim_to_rules(at, out);
                 0
             }
+            Command::Upgrade => {
+                self.stream.upgrade(extent);
+                0
+            }
         };
         Ok(stream::Reply::Changed(changed))
     }

@@ -36,6 +36,8 @@ pub enum Command {
     Change(CursorRef, Change),
     /// Gives a log with a topic of its own its rules, unless it has newer ones.
     Keep(Named<StreamLimits>),
+    /// The log applies its further entries by the rules of storage level 5. A repetition changes nothing.
+    Upgrade,
 }
 
 /// A named cursor of a log. Numbers are reused; `generation` keeps a late command away from a successor.

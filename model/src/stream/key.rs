@@ -25,6 +25,7 @@ pub enum Key {
     Block(i64),
     /// The key of the record at this offset.
     Indexed(i64),
+    Upgraded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +72,7 @@ impl Key {
             Key::Keeping => of(7, &[]),
             Key::Block(offset) => of(8, &offset.to_be_bytes()),
             Key::Indexed(offset) => of(9, &offset.to_be_bytes()),
+            Key::Upgraded => of(10, &[]),
         }
     }
 }

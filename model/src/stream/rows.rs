@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cursor::Identity;
 use super::{
     Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, Owner, Part, Position, Progress, Run,
-    StreamLimits, StreamState,
+    StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -34,6 +34,7 @@ pub enum Value {
     /// Of `Owner`.
     Leased(Owner, Lease),
     Delivered(Delivered),
+    Upgraded(Named<Upgraded>),
 }
 
 /// A row to write, or without a value to delete.
@@ -62,13 +63,14 @@ impl StreamState {
             Key::Keeping => (self.limits.version > 0).then(|| Value::Keeping(Box::new(Named(self.limits)))),
             Key::Block(offset) => self.sizes.blocks.get(&offset).copied().map(Value::Block),
             Key::Indexed(offset) => self.index.by_offset.get(&offset).copied().map(Value::Indexed),
+            Key::Upgraded => self.upgraded.map(Named).map(Value::Upgraded),
         };
         Row { key, value }
     }
 
     /// Every row as it is.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> + '_ {
-        let keys = [Key::Head, Key::Cost, Key::Keeping]
+        let keys = [Key::Head, Key::Cost, Key::Keeping, Key::Upgraded]
             .into_iter()
             .chain(self.ids.runs().map(|run| Key::Run(run.first.offset)))
             .chain(self.gone.chunks().keys().copied().map(Key::Gone))
@@ -95,6 +97,7 @@ impl StreamState {
                 self.sizes.blocks.insert(offset, block);
             }
             (Key::Indexed(offset), Value::Indexed(indexed)) => self.index.push(offset, indexed),
+            (Key::Upgraded, Value::Upgraded(Named(upgraded))) => self.upgraded = Some(upgraded),
             _ => return false,
         }
         true

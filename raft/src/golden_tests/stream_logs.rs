@@ -5,6 +5,7 @@
 mod appends;
 mod cursors;
 mod replay;
+mod upgraded;
 
 use model::Reply;
 use model::machine::{AppendError, AppendReply};
@@ -28,6 +29,7 @@ const LOGS: &[(&str, Script)] = &[
     ("4/log-interest", cursors::interest),
     ("4/log-cursor-count", cursors::cursor_count),
     ("4/log-cursor-memory", cursors::cursor_memory),
+    ("5/log-upgrade", upgraded::upgrade),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -57,6 +59,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Remove(_),
             Command::Open { .. },
             Command::Keep(_),
+            Command::Upgrade,
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),

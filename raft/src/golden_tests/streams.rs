@@ -6,7 +6,7 @@ use model::named::Named;
 use model::stream::{
     Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
     Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RetentionPolicy, Row, Rules,
-    Run, Start, StreamLimits, Take, Terms, Value, When,
+    Run, Start, StreamLimits, Take, Terms, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -79,6 +79,7 @@ fn commands() {
             Open: Command::Open { name: name(), token: TOKEN, start: START, rules: Named(Rules::default()) };
             Change: Command::Change(CursorRef { number: 2, generation: 70_000 }, Change::Close);
             Keep: keep(Discard::Old, RetentionPolicy::Limits), keep(Discard::New, RetentionPolicy::WorkQueue), keep(Discard::NewPerKey, RetentionPolicy::Interest);
+            Upgrade: Command::Upgrade;
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
@@ -130,6 +131,7 @@ fn keys() {
             Keeping: Key::Keeping;
             Block: Key::Block(300);
             Indexed: Key::Indexed(300);
+            Upgraded: Key::Upgraded;
         });
     });
 }
@@ -155,6 +157,7 @@ fn values() {
             Indexed: Value::Indexed(Indexed { key: 1 << 127 | 2, bytes: 300 });
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
+            Upgraded: Value::Upgraded(Named(Upgraded { from: 300 }));
         });
     });
 }

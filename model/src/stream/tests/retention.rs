@@ -9,7 +9,7 @@ impl Log {
         log
     }
 
-    fn add_if(&mut self, condition: Condition) -> Result<(), UnmetCondition> {
+    pub(super) fn add_if(&mut self, condition: Condition) -> Result<(), UnmetCondition> {
         match self.add(WantedId::NextIf(condition)) {
             Ok(_) => Ok(()),
             Err(IdRefusal::Unmet(unmet)) => Err(unmet),
@@ -17,7 +17,7 @@ impl Log {
         }
     }
 
-    fn put(&mut self, key: u128) -> Result<(), UnmetCondition> {
+    pub(super) fn put(&mut self, key: u128) -> Result<(), UnmetCondition> {
         self.add_if(Condition { key: Some(key), ..Condition::default() })
     }
 
@@ -30,12 +30,12 @@ impl Log {
         self.machine.stream().present(start, next).flat_map(|(from, to)| from..to).collect()
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.machine.stream().usage(self.machine.extent()).bytes
     }
 }
 
-const BUCKET: StreamLimits = StreamLimits {
+pub(super) const BUCKET: StreamLimits = StreamLimits {
     version: 1,
     messages: None,
     bytes: None,

@@ -10,6 +10,7 @@ mod ordered;
 mod read;
 mod takes;
 mod turns;
+mod upgrade;
 
 use std::time::Duration;
 

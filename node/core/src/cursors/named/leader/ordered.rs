@@ -66,7 +66,8 @@ impl Windows {
             | Command::SetHead { .. }
             | Command::Trim { .. }
             | Command::Open { .. }
-            | Command::Keep(_) => {}
+            | Command::Keep(_)
+            | Command::Upgrade => {}
         }
     }
 

@@ -95,9 +95,14 @@ impl Cursors {
     }
 
     /// `None` if the commands may not be committed.
-    async fn propose(&self, handle: &Handle, commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+    async fn propose(&self, handle: &Handle, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+        let upgrades = self.lacks_upgrade(handle);
+        if upgrades {
+            commands.insert(0, Command::Upgrade);
+        }
+
         match commit(handle.local.raft(), entry_of(commands, self.clock().now())).await {
-            Ok(model::Reply::Stream(replies)) => Some(replies),
+            Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
             outcome => {
                 tracing::debug!(group = handle.local.group().0, ?outcome, "the commands of a stream are not committed");
                 None

@@ -199,6 +199,10 @@ impl Cursors {
             handle.of_queue.read_tail();
             failed = Some(Unpublished::NotHere);
         }
+        if handle.queue.is_own_stream() && self.awaits_upgrade(handle) {
+            handle.of_named.needs_maintenance.notify_one();
+            failed = Some(Unpublished::NotHere);
+        }
 
         while let Some(arrival) = arrivals.pop_front() {
             let resent = appended.find(&arrival.batch);

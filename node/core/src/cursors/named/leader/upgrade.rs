@@ -1,0 +1,28 @@
+//! Gives the logs that are led here the rules of storage level 5, once the cluster has that level (ADR 027).
+//! Invariant: from then on, a stream's commands and the messages from gateways follow the upgrade in their log.
+use model::level::Level;
+use model::stream::Command;
+
+use super::Result;
+use crate::cursors::{Cursors, Handle};
+
+impl Cursors {
+    /// Whether the log's next entry of commands must begin with the upgrade.
+    pub(super) fn lacks_upgrade(&self, handle: &Handle) -> bool {
+        handle.machine(|machine| machine.stream().is_upgraded()) == Ok(false)
+            && self.image.borrow().require(Level::V5).is_ok()
+    }
+
+    /// Whether the log needs an entry for its upgrade alone. The log of a plain queue or topic needs none.
+    pub(in crate::cursors) fn awaits_upgrade(&self, handle: &Handle) -> bool {
+        let is_in_use = handle.machine(|machine| machine.stream().has_head() || machine.stream().cursor_count() > 0);
+        is_in_use == Ok(true) && self.lacks_upgrade(handle)
+    }
+
+    pub(super) async fn upgrade(&self, handle: &Handle) -> Result<()> {
+        if self.awaits_upgrade(handle) {
+            handle.of_named.turns.run(Command::Upgrade).await?;
+        }
+        Ok(())
+    }
+}
