@@ -37,7 +37,7 @@ pub use id::{Extent, Head, Id, IdRefusal, Position, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
 pub use key::{Key, Part};
-pub use leases::{Delivered, Lease, LeaseVerdict, Leases, Receipt};
+pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
 pub use owners::{Consumer, Owner};
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;

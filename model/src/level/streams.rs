@@ -84,8 +84,9 @@ impl Leases {
             expires_ms: _,
             pushes_to: _,
             protocol_config: _,
+            consumers_max,
         } = self;
-        V4
+        if consumers_max.is_some() { V5 } else { V4 }
     }
 }
 

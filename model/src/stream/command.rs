@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
+use super::{ConsumerConflict, Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
 use crate::named::Named;
@@ -174,4 +174,6 @@ pub enum StreamRefusal {
     Id(IdRefusal),
     #[error(transparent)]
     Invalid(#[from] ackset::AckSetRefusal),
+    #[error(transparent)]
+    Conflict(ConsumerConflict),
 }

@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 
 use super::cursor::{Around, Identity};
-use super::{Change, Cursor, CursorRef, Extent, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take};
+use super::{
+    Change, Cursor, CursorRef, Extent, Leases, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
+};
 use crate::apply::At;
 use crate::limits;
+use crate::named::Named;
 use crate::planted::{self, Bug};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +79,15 @@ impl StreamState {
         limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(scene.room)
     }
 
+    /// Checks the leases that the cursor of this name is to get against those of the other cursors.
+    fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRefusal> {
+        let Some(leases) = leases.filter(|_| self.is_upgraded()) else { return Ok(()) };
+        let others = self.cursors.open.values().filter(|other| other.name() != name);
+        let others: Vec<&Leases> = others.filter_map(Cursor::leases).collect();
+        let is_work_queue = self.limits.retention == RetentionPolicy::WorkQueue;
+        leases.check_among(&others, is_work_queue).map_err(StreamRefusal::Conflict)
+    }
+
     pub(crate) fn open(
         &mut self,
         identity: Identity,
@@ -93,6 +105,7 @@ impl StreamState {
         if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
             return Err(StreamRefusal::LongName);
         }
+        self.check_leases(&identity.name, identity.rules.leases.as_deref())?;
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
         let number =
             numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRefusal::TooManyCursors)?;
@@ -115,6 +128,14 @@ impl StreamState {
         scene: Scene,
         rows: &mut Vec<Row>,
     ) -> Result<Reply, StreamRefusal> {
+        // Cursors that overlap since before the upgrade can still change their other rules.
+        if let Change::Configure(Named(rules)) = &change
+            && let Some(cursor) = self.cursors.get(which)
+            && cursor.leases().map(|known| &known.subjects) != rules.leases.as_ref().map(|new| &new.subjects)
+        {
+            self.check_leases(cursor.name(), rules.leases.as_deref())?;
+        }
+
         let room = self.room(scene);
         let mut cursor = self.cursors.remove(which).ok_or(StreamRefusal::NoCursor)?;
         let passed = passed_by(&change, scene.extent);

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::named::is_default;
+use crate::subject;
+
 /// The rules of a cursor with leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,6 +25,20 @@ pub struct Leases {
     /// The consumer's configuration in its protocol's own form. Only the door reads it.
     #[serde(rename = "note")]
     pub protocol_config: String,
+    /// The cursor is opened only while its log has fewer cursors with leases than this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub consumers_max: Option<u64>,
+}
+
+/// Why the other cursors with leases leave no place for a cursor. The words are JetStream's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ConsumerConflict {
+    #[error("maximum consumers limit reached")]
+    ConsumersMax,
+    #[error("multiple non-filtered consumers not allowed on workqueue stream")]
+    Unfiltered,
+    #[error("filtered consumer not unique on workqueue stream")]
+    Overlap,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +84,25 @@ pub enum LeaseVerdict {
 }
 
 impl Leases {
+    /// A stream may bound its consumers, and a work queue gives each message to one of them.
+    pub fn check_among(&self, others: &[&Leases], is_work_queue: bool) -> Result<(), ConsumerConflict> {
+        if self.consumers_max.is_some_and(|max| others.len() as u64 >= max) {
+            return Err(ConsumerConflict::ConsumersMax);
+        }
+        if !is_work_queue || others.is_empty() {
+            return Ok(());
+        }
+        if self.subjects.is_empty() {
+            return Err(ConsumerConflict::Unfiltered);
+        }
+
+        let is_shared = |pattern: &String| self.subjects.iter().any(|own| subject::overlap(own, pattern));
+        if others.iter().any(|other| other.subjects.is_empty() || other.subjects.iter().any(is_shared)) {
+            return Err(ConsumerConflict::Overlap);
+        }
+        Ok(())
+    }
+
     pub(super) fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {
         let own = self.ack_wait_ms.get(deliveries.saturating_sub(1) as usize).or(self.ack_wait_ms.last());
         now_ms.saturating_add(own.copied().unwrap_or(i64::MAX))

@@ -161,6 +161,7 @@ impl Consumer {
             pushes_to: Some(push.deliver_subject.clone()).filter(|subject| !subject.is_empty()),
             protocol_config: note
                 .ok_or_else(|| Failure::consumer_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?,
+            consumers_max: None,
         })
     }
 }

@@ -1,5 +1,5 @@
 //! Errors with the codes by which JetStream's clients tell them apart.
-use model::stream::{IdRefusal, StreamRefusal, UnmetCondition};
+use model::stream::{ConsumerConflict, IdRefusal, StreamRefusal, UnmetCondition};
 use node_core::access::Forbidden;
 use node_core::cursors::StreamError;
 use node_core::queues::TopologyFailure;
@@ -76,6 +76,17 @@ impl From<UnmetCondition> for Failure {
     }
 }
 
+impl From<ConsumerConflict> for Failure {
+    fn from(conflict: ConsumerConflict) -> Self {
+        let err_code = match conflict {
+            ConsumerConflict::ConsumersMax => 10026,
+            ConsumerConflict::Unfiltered => 10099,
+            ConsumerConflict::Overlap => 10100,
+        };
+        Self::new(400, err_code, conflict)
+    }
+}
+
 impl From<StreamError> for Failure {
     fn from(error: StreamError) -> Self {
         match error {
@@ -85,6 +96,7 @@ impl From<StreamError> for Failure {
             StreamError::Refused(StreamRefusal::Exists) => Self::new(400, 10013, "consumer name already in use"),
             StreamError::Refused(StreamRefusal::TooManyCursors) => Self::new(400, 10026, error),
             StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(unmet))) => unmet.into(),
+            StreamError::Refused(StreamRefusal::Conflict(conflict)) => conflict.into(),
             StreamError::Refused(_) | StreamError::Limit(_) => Self::new(503, 10077, error),
             StreamError::Rules(_) => Self::consumer_config(error),
             StreamError::Invalid(_) | StreamError::NotPulled(_) => Self::bad_request(error),

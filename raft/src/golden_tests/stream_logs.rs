@@ -9,7 +9,7 @@ mod upgraded;
 
 use model::Reply;
 use model::machine::{AppendError, AppendReply};
-use model::stream::{Change, Command, IdRefusal, StreamRefusal, UnmetCondition};
+use model::stream::{Change, Command, ConsumerConflict, IdRefusal, StreamRefusal, UnmetCondition};
 
 use replay::{Coverage, Script};
 
@@ -30,6 +30,7 @@ const LOGS: &[(&str, Script)] = &[
     ("4/log-cursor-count", cursors::cursor_count),
     ("4/log-cursor-memory", cursors::cursor_memory),
     ("5/log-upgrade", upgraded::upgrade),
+    ("5/log-conflicts", upgraded::conflicts),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -85,6 +86,9 @@ fn stored_logs_give_the_stored_replies_and_rows() {
         StreamRefusal::LogFull,
         StreamRefusal::NotOwnTopic,
         StreamRefusal::Invalid(_),
+        StreamRefusal::Conflict(ConsumerConflict::ConsumersMax),
+        StreamRefusal::Conflict(ConsumerConflict::Unfiltered),
+        StreamRefusal::Conflict(ConsumerConflict::Overlap),
         StreamRefusal::Id(IdRefusal::NotGreater),
         StreamRefusal::Id(IdRefusal::Exhausted),
         StreamRefusal::Id(IdRefusal::NotOwnTopic),

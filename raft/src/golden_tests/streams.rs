@@ -42,6 +42,7 @@ fn with_leases() -> Rules {
         expires_ms: Some(5_000),
         pushes_to: Some("inbox.7".to_owned()),
         protocol_config: "note".to_owned(),
+        consumers_max: None,
     };
     Rules { leases: Some(Box::new(leases)), ..Rules::default() }
 }

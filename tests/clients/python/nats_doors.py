@@ -338,6 +338,18 @@ async def age_spares_pins() -> int:
     return 1
 
 
+async def created_together() -> int:
+    """The log judges consumers that are created at the same time."""
+    js = await jetstream(0)
+    for config in ({"retention": "workqueue"}, {"max_consumers": 1}):
+        name = unique("together")
+        await js.add_stream(name=name, subjects=[name], **config)
+        creations = [js.add_consumer(name, durable_name=f"c{number}") for number in range(6)]
+        outcomes = await asyncio.gather(*creations, return_exceptions=True)
+        expect(f"refused by {config}", sum(isinstance(outcome, APIError) for outcome in outcomes), 5)
+    return 2
+
+
 async def drained_node() -> int:
     """The clients of a drained node are told, and go on at another, also if they try the drained one first."""
     name, is_told = unique("lame"), asyncio.Event()
@@ -360,5 +372,5 @@ async def drained_node() -> int:
 
 if __name__ == "__main__":
     bad_input = (refused_fields, odd_requests, borrowed_voices, broken_frames, slow_subscriber)
-    consumers = (cursor, heartbeats, wider_filter, purged_while_pending, age_spares_pins)
+    consumers = (cursor, heartbeats, wider_filter, purged_while_pending, age_spares_pins, created_together)
     run("nats-doors", four_protocols, bound_queue, routed_subjects, foreign_logs, *consumers, *bad_input, drained_node)

@@ -2,8 +2,8 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerView, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView, Pending, Position,
-    Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Usage,
+    Claimed, ConsumerConflict, ConsumerView, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView,
+    Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Usage,
 };
 
 use super::{check, pin, variants};
@@ -144,6 +144,12 @@ fn outcomes() {
             NotOwnTopic: StreamRefusal::NotOwnTopic;
             Id: StreamRefusal::Id(IdRefusal::Exhausted);
             Invalid: StreamRefusal::Invalid(model::cursor::ackset::AckSetRefusal::OutOfRange);
+            Conflict: StreamRefusal::Conflict(ConsumerConflict::Overlap);
+        });
+        variants!(golden, ConsumerConflict {
+            ConsumersMax: ConsumerConflict::ConsumersMax;
+            Unfiltered: ConsumerConflict::Unfiltered;
+            Overlap: ConsumerConflict::Overlap;
         });
         variants!(golden, IdRefusal {
             NotGreater: IdRefusal::NotGreater;

@@ -87,7 +87,7 @@ fn undelivered_from(view: &NamedCursorView) -> i64 {
     view.leases.delivered.next.min(oldest.unwrap_or(i64::MAX))
 }
 
-/// A stream may bound its consumers, and a work queue gives each message to one of them.
+/// Refuses what the stream does not allow. Only an upgraded log judges consumers that are created at the same time.
 async fn check_among_others(
     client: &Client,
     cursor: &NamedCursor,
@@ -95,40 +95,22 @@ async fn check_among_others(
     stream: &stream::Config,
 ) -> Result<()> {
     let is_work_queue = stream.retention == Retention::WorkQueue;
-    if !is_work_queue && stream.max_consumers <= 0 {
+    let consumers_max = json::limit(stream.max_consumers);
+    if !is_work_queue && consumers_max.is_none() {
         return Ok(());
     }
-    let mut others =
-        client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
-    others.retain(|other| other.name != cursor.name && other.rules.leases.is_some());
+    if is_work_queue && config.acks.ack_policy != AckPolicy::Explicit {
+        return Err(Failure::new(400, 10098, "workqueue stream requires explicit ack"));
+    }
+    if is_work_queue && config.start.deliver_policy != Deliver::All {
+        return Err(Failure::new(400, 10101, "consumer must be deliver all on workqueue stream"));
+    }
 
-    let own = config.filter();
-    let competes = |other: &NamedCursorView| {
-        let theirs = other.rules.leases.as_ref().map_or(&[][..], |leases| &leases.subjects);
-        own.is_empty()
-            || theirs.is_empty()
-            || own.iter().any(|one| theirs.iter().any(|other| subject::overlap(one, other)))
-    };
-    let objections = [
-        ((1..=others.len() as i64).contains(&stream.max_consumers), 10026, "maximum consumers limit reached"),
-        (
-            is_work_queue && config.acks.ack_policy != AckPolicy::Explicit,
-            10098,
-            "workqueue stream requires explicit ack",
-        ),
-        (
-            is_work_queue && config.start.deliver_policy != Deliver::All,
-            10101,
-            "consumer must be deliver all on workqueue stream",
-        ),
-        (
-            is_work_queue && own.is_empty() && !others.is_empty(),
-            10099,
-            "multiple non-filtered consumers not allowed on workqueue stream",
-        ),
-        (is_work_queue && others.iter().any(competes), 10100, "filtered consumer not unique on workqueue stream"),
-    ];
-    objections.into_iter().find(|(holds, ..)| *holds).map_or(Ok(()), |(_, code, why)| Err(Failure::new(400, code, why)))
+    let views = client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
+    let others = views.iter().filter(|other| other.name != cursor.name);
+    let others: Vec<&Leases> = others.filter_map(|other| other.rules.leases.as_deref()).collect();
+    let own = Leases { subjects: config.filter(), consumers_max, ..Leases::default() };
+    Ok(own.check_among(&others, is_work_queue)?)
 }
 
 /// `before` with what the consumer's configuration sets.
@@ -155,13 +137,14 @@ async fn open(
     let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
+    let consumers_max = json::limit(stream.max_consumers);
     if between.is_empty() {
-        return Ok(client.cursors().open_with(cursor, from, rules).await?);
+        return Ok(client.cursors().open_with(cursor, from, rules, consumers_max).await?);
     }
 
     // Nobody may take from the cursor until it has passed over the older messages of each subject.
     let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), ..Leases::default() }));
-    client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }).await?;
+    client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }, consumers_max).await?;
     client.cursors().skip(cursor, &between).await?;
     let generation = client
         .cursors()

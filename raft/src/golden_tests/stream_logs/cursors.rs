@@ -13,12 +13,12 @@ use crate::golden_tests::cursors::PLACE;
 const BEGINNING: Start = Start { offset: 0, after: Id::ZERO, read: None };
 
 impl Log<'_> {
-    fn open(&mut self, name: &str, rules: Rules) -> CursorRef {
+    pub(super) fn open(&mut self, name: &str, rules: Rules) -> CursorRef {
         self.commands([open(name, 1, rules)]);
         self.partition().stream().cursor(name).expect("the cursor is open").0
     }
 
-    fn change(&mut self, cursor: CursorRef, changes: impl IntoIterator<Item = Change>) {
+    pub(super) fn change(&mut self, cursor: CursorRef, changes: impl IntoIterator<Item = Change>) {
         self.commands(changes.into_iter().map(|change| Command::Change(cursor, change)));
     }
 
@@ -39,7 +39,7 @@ impl Log<'_> {
     }
 }
 
-fn open(name: &str, token: u64, rules: Rules) -> Command {
+pub(super) fn open(name: &str, token: u64, rules: Rules) -> Command {
     Command::Open { name: name.to_owned(), token, start: BEGINNING, rules: Named(rules) }
 }
 

@@ -1,8 +1,15 @@
 //! The golden logs about the rules that a log has from its upgrade on (ADR 027).
 
-use model::stream::{Command, StreamLimits};
+use model::named::Named;
+use model::stream::{Change, Command, Leases, RetentionPolicy, Rules, StreamLimits};
 
+use super::cursors::open;
 use super::replay::Log;
+
+fn filtered(subjects: &[&str], consumers_max: Option<u64>) -> Rules {
+    let subjects = subjects.iter().map(|subject| (*subject).to_owned()).collect();
+    Rules { leases: Some(Box::new(Leases { subjects, consumers_max, ..Leases::default() })), ..Rules::default() }
+}
 
 pub(super) fn upgrade(log: &mut Log<'_>) {
     log.set_limits(StreamLimits { messages: Some(4), ..StreamLimits::default() });
@@ -11,4 +18,20 @@ pub(super) fn upgrade(log: &mut Log<'_>) {
     log.produce(2);
     log.change_leader();
     log.commands([Command::Upgrade]);
+}
+
+pub(super) fn conflicts(log: &mut Log<'_>) {
+    log.set_limits(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
+    let [first, _] = ["first", "second"].map(|name| log.open(name, filtered(&["a.*"], None)));
+    log.commands([Command::Upgrade]);
+
+    log.commands([
+        open("all", 1, filtered(&[], None)),
+        open("overlapping", 1, filtered(&["b", "*.b"], None)),
+        open("viewers", 1, Rules::default()),
+        open("third", 1, filtered(&["b"], Some(3))),
+        open("fourth", 1, filtered(&["c"], Some(3))),
+    ]);
+    let rules = [Rules { pins: true, ..filtered(&["a.*"], None) }, filtered(&["b"], None), filtered(&["c"], None)];
+    log.change(first, rules.map(Named).map(Change::Configure));
 }

@@ -1,6 +1,7 @@
 //! The gateway's side of cursors with leases. The leader keeps their times and their pending messages, so a door only
 //! pulls and settles.
 use model::cursor::ackset::Ranges;
+use model::level::Level;
 use model::named::Named;
 use model::stream::{Receipt, Rules};
 
@@ -11,13 +12,20 @@ use crate::cursors::{ByteLimit, CursorStart, Cursors, Leased, NamedCursor, Page,
 use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
 
 impl Cursors {
-    /// Creates the cursor with rules, unless one of its name exists.
+    /// Creates the cursor with rules, unless one of its name exists. From storage level 5 on, the log refuses it if it
+    /// has `consumers_max` cursors with leases already.
     pub async fn open_with(
         &self,
         cursor: &Permit<Read, NamedCursor>,
         from: CursorStart,
-        rules: Rules,
+        mut rules: Rules,
+        consumers_max: Option<u64>,
     ) -> Result<(), StreamError> {
+        let is_judged = self.image.borrow().require(Level::V5).is_ok();
+        if let Some(leases) = &mut rules.leases {
+            leases.consumers_max = consumers_max.filter(|_| is_judged);
+        }
+
         let open = Call::OpenWith { name: cursor.name.clone(), token: rand::random(), from, rules: Named(rules) };
         self.change(&cursor.stream, open).await.map(drop)
     }
