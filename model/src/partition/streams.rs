@@ -31,6 +31,9 @@ impl PartitionMachine {
         rows: &mut Vec<Row>,
         out: &mut Out,
     ) -> Result<stream::Reply, StreamRefusal> {
+        let room = self.room();
+        self.stream.make_room(&command, room, rows);
+
         let extent = self.extent();
         let scene = Scene { at, extent, room: self.room() };
         let changed = match command {

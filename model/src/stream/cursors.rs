@@ -1,16 +1,22 @@
 //! The named cursors of one log: opens, changes and closes them, and keeps them within their common budget.
-//! Invariant: a command changes no other cursor, and no later cursor of the same number.
+//! Invariant: a command changes no message of another cursor, and no later cursor of the same number.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use super::cursor::{Around, Identity};
+use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
-    Change, Cursor, CursorRef, Extent, Leases, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
+    Change, Command, Cursor, CursorRef, Extent, Leases, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState,
+    Take,
 };
 use crate::apply::At;
 use crate::limits;
 use crate::named::Named;
 use crate::planted::{self, Bug};
+
+/// Enough for the names and rules that one command adds.
+const TEXT_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cursors {
@@ -51,6 +57,26 @@ impl Cursors {
         self.numbers.remove(&cursor.identity.name);
         Some(cursor)
     }
+
+    /// Frees up to about `bytes` in the cursors with these numbers, and returns how many it has freed.
+    fn forget_idle(&mut self, numbers: RangeInclusive<u32>, bytes: usize, rows: &mut Vec<Row>) -> usize {
+        let mut freed = 0;
+        while freed < bytes {
+            let idle = self
+                .open
+                .range_mut(numbers.clone())
+                .filter_map(|(number, cursor)| Some((cursor.owners.longest_idle()?.seen_ms, *number, cursor)));
+            let Some((_, number, cursor)) = idle.min_by_key(|(seen_ms, ..)| *seen_ms) else { break };
+            let Some(name) = cursor.owners.longest_idle().map(|consumer| consumer.name.clone()) else { break };
+
+            let before = cursor.bytes();
+            cursor.owners.remove_consumer(&name);
+            cursor.take_rows(number, rows);
+            freed += before - cursor.bytes();
+        }
+        self.bytes -= freed;
+        freed
+    }
 }
 
 impl StreamState {
@@ -77,6 +103,21 @@ impl StreamState {
 
     fn room(&self, scene: Scene) -> usize {
         limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(scene.room)
+    }
+
+    /// Where a command might pass the bound of its cursor or of its log, forgets the longest idle consumers that own
+    /// nothing. `log_room` is what is left of the log's budget.
+    pub(crate) fn make_room(&mut self, command: &Command, log_room: usize, rows: &mut Vec<Row>) {
+        let Some(of_messages) = growth(command).filter(|_| self.is_upgraded()) else { return };
+        let wanted = of_messages + TEXT_BYTES + limits::CURSOR_BYTES_SPARE;
+        let mut room = limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(log_room);
+
+        if let Command::Change(which, _) = command {
+            let Some(cursor) = self.cursors.get(*which) else { return };
+            let surplus = (cursor.bytes() + wanted).saturating_sub(limits::NAMED_CURSOR_BYTES_MAX);
+            room += self.cursors.forget_idle(which.number..=which.number, surplus, rows);
+        }
+        self.cursors.forget_idle(0..=u32::MAX, wanted.saturating_sub(room), rows);
     }
 
     /// Checks the leases that the cursor of this name is to get against those of the other cursors.
@@ -169,6 +210,19 @@ impl StreamState {
             }
             RetentionPolicy::Interest => self.erase_unwanted(&accepted.chain(passed).collect::<Vec<_>>(), extent),
         }
+    }
+}
+
+/// The most bytes that a command's messages add to a cursor; `None` if the command needs no room.
+fn growth(command: &Command) -> Option<usize> {
+    match command {
+        Command::Change(_, Change::Take(take)) => Some(take.messages.len() * (OWNER_BYTES + LEASE_BYTES)),
+        Command::Change(_, Change::Claim(claim)) => Some(claim.messages.len() * limits::CURSOR_MESSAGE_BYTES),
+        Command::Change(_, Change::Settle(receipts)) => Some(receipts.len() * limits::CURSOR_MESSAGE_BYTES),
+        Command::Change(_, Change::AddConsumer(_) | Change::Configure(_) | Change::Skip(_)) | Command::Open { .. } => {
+            Some(0)
+        }
+        _ => None,
     }
 }
 

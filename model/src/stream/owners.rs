@@ -46,6 +46,8 @@ pub(super) struct Owners {
     pub(super) by_due: BTreeSet<(i64, i64)>,
     by_consumer: BTreeMap<u64, BTreeSet<Id>>,
     by_token: BTreeSet<(u64, Id)>,
+    /// The consumers that own nothing, by the time at which they were last seen and by their number.
+    idle: BTreeSet<(i64, u64)>,
     names_bytes: usize,
     pub(super) touched: BTreeSet<Part>,
 }
@@ -78,15 +80,34 @@ impl Owners {
             self.names_bytes += 2 * consumer.name.len();
             self.numbers.insert(consumer.name.clone(), number);
         }
-        self.consumers.insert(number, consumer);
+        if let Some(before) = self.consumers.insert(number, consumer) {
+            self.idle.remove(&(before.seen_ms, number));
+        }
+        self.update_idle(number);
         self.touched.insert(Part::Consumer(number));
+    }
+
+    fn update_idle(&mut self, number: u64) {
+        let Some(consumer) = self.consumers.get(&number) else { return };
+        if self.by_consumer.contains_key(&number) {
+            self.idle.remove(&(consumer.seen_ms, number));
+        } else {
+            self.idle.insert((consumer.seen_ms, number));
+        }
+    }
+
+    /// Of the consumers that own nothing, the one that was seen longest ago.
+    pub(super) fn longest_idle(&self) -> Option<&Consumer> {
+        self.consumers.get(&self.idle.first()?.1)
     }
 
     /// Returns how many messages the consumer owned.
     pub(super) fn remove_consumer(&mut self, name: &str) -> u64 {
         let Some(number) = self.numbers.remove(name) else { return 0 };
         self.names_bytes -= 2 * name.len();
-        self.consumers.remove(&number);
+        if let Some(consumer) = self.consumers.remove(&number) {
+            self.idle.remove(&(consumer.seen_ms, number));
+        }
         self.touched.insert(Part::Consumer(number));
 
         let owned = self.by_consumer.remove(&number).unwrap_or_default();
@@ -98,7 +119,11 @@ impl Owners {
         self.remove(id);
         self.by_id.insert(id, owner);
         self.offsets.insert(owner.offset, owner.offset.saturating_add(1));
-        self.by_consumer.entry(owner.consumer).or_default().insert(id);
+        let owned = self.by_consumer.entry(owner.consumer).or_default();
+        owned.insert(id);
+        if owned.len() == 1 {
+            self.update_idle(owner.consumer);
+        }
         self.by_token.insert((owner.token, id));
         self.touched.insert(Part::Owner(id));
     }
@@ -126,6 +151,7 @@ impl Owners {
             owned.remove(&id);
             if owned.is_empty() {
                 self.by_consumer.remove(&owner.consumer);
+                self.update_idle(owner.consumer);
             }
         }
         self.touched.insert(Part::Owner(id));

@@ -31,6 +31,7 @@ const LOGS: &[(&str, Script)] = &[
     ("4/log-cursor-memory", cursors::cursor_memory),
     ("5/log-upgrade", upgraded::upgrade),
     ("5/log-conflicts", upgraded::conflicts),
+    ("5/log-idle-consumers", upgraded::idle_consumers),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.

@@ -27,7 +27,7 @@ impl Log<'_> {
         Take { consumer: consumer.to_owned(), token: self.index, skipped: Ranges::default(), messages }
     }
 
-    fn take(&mut self, cursor: CursorRef, consumer: &str, offsets: &[i64]) {
+    pub(super) fn take(&mut self, cursor: CursorRef, consumer: &str, offsets: &[i64]) {
         self.change(cursor, [Change::Take(self.plan(consumer, offsets))]);
     }
 

@@ -35,3 +35,18 @@ pub(super) fn conflicts(log: &mut Log<'_>) {
     let rules = [Rules { pins: true, ..filtered(&["a.*"], None) }, filtered(&["b"], None), filtered(&["c"], None)];
     log.change(first, rules.map(Named).map(Change::Configure));
 }
+
+/// Large rules nearly fill a cursor, so that a few consumers reach its bound.
+pub(super) fn idle_consumers(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade]);
+    log.produce(100);
+    let leases = Leases { ack_wait_ms: vec![1; 822_000], ..Leases::default() };
+    let cursor = log.open("workers", Rules { leases: Some(Box::new(leases)), ..Rules::default() });
+    log.take(cursor, "owner", &[0]);
+
+    for round in 0..3 {
+        log.now_ms += 1;
+        log.change(cursor, (0..10).map(|number| Change::AddConsumer(format!("{round}{number:0999}"))));
+    }
+    log.take(cursor, "ann", &Vec::from_iter(1..100));
+}

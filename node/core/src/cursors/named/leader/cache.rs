@@ -6,6 +6,8 @@ use tokio::time::Instant;
 
 /// The positions that a leader keeps of the pages that it has sent.
 const PAGE_ENDS_MAX: usize = 256;
+/// The consumers whose last empty take a leader remembers.
+const SEEN_MAX: usize = 16 << 10;
 
 #[derive(Default)]
 pub(in crate::cursors) struct LeaderCache {
@@ -27,5 +29,12 @@ impl LeaderCache {
             self.ends.clear();
         }
         self.ends.insert(end.id, end.offset);
+    }
+
+    /// Apply forgets idle consumers without telling the leader.
+    pub(super) fn bound_seen(&mut self) {
+        if self.seen_ms.len() >= SEEN_MAX {
+            self.seen_ms.clear();
+        }
     }
 }

@@ -31,6 +31,7 @@ impl Handle {
     }
 
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
+        self.of_named.cache().bound_seen();
         self.of_named.cache().seen_ms.insert((which.generation, consumer), now_ms);
     }
 
