@@ -14,7 +14,7 @@ use crate::cursor::{Batch, CursorCommand, DeadLetterMeta, MessageMeta, Once};
 use crate::ids::GroupId;
 use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
 use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
-use crate::stream::{Condition, Id, KeyEnd, Replaces, WantedId};
+use crate::stream::{Condition, Id, KeyEnd, Replaces, TrimStrategy, WantedId};
 use golden::{Golden, variants};
 
 const NOW: i64 = 1_700_000_000_000;
@@ -105,6 +105,15 @@ fn entries() {
         let with_conditions = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 3], &metas);
         let with_conditions = pin_payload(golden, "Append with conditions", &with_conditions);
         assert_eq!(with_conditions.appended(&with_conditions.header().unwrap()).unwrap().metas, metas);
+        let from = Id { ms: 300, seq: 2 };
+        let ids = [
+            WantedId::InMs(300).with_trim(TrimStrategy::Newest(5)),
+            WantedId::Exactly(from).with_trim(TrimStrategy::From(from)),
+        ];
+        let metas = Vec::from_iter((0..).zip(ids).map(|(ordinal, id)| MessageMeta { ordinal, id: Some(id), ..meta() }));
+        let with_trims = Payload::append_queue(NOW, Flags::AMQP, vec![batch(1); 2], &metas);
+        let with_trims = pin_payload(golden, "Append with trims", &with_trims);
+        assert_eq!(with_trims.appended(&with_trims.header().unwrap()).unwrap().metas, metas);
         let moved = pin_payload(golden, "Relocate of a compacted range", &relocation().payload(NOW));
         assert_eq!(Relocation::read(&moved), Some(relocation()));
     });

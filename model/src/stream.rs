@@ -33,7 +33,7 @@ pub use command::{
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
 pub(crate) use cursors::Scene;
-pub use id::{Extent, Head, Id, IdRefusal, Position, WantedId};
+pub use id::{Extent, Head, Id, IdRefusal, Position, TrimStrategy, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
 pub use key::{Key, Part};
@@ -85,8 +85,13 @@ impl StreamState {
         self.ids.len() * RUN_BYTES + self.originals.len() * ORIGINAL_BYTES + kept
     }
 
-    fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.own_bytes() >= limits::STREAM_BYTES_MAX
+    }
+
+    /// Whether the log is upgraded, and its stream has reached the bytes that new keys leave free.
+    pub fn uses_spare(&self) -> bool {
+        self.is_upgraded() && self.own_bytes() + limits::STREAM_BYTES_SPARE >= limits::STREAM_BYTES_MAX
     }
 
     /// Whether the record at `offset` is in the log and not removed. Compaction may have dropped it all the same.
@@ -134,10 +139,15 @@ impl StreamState {
         }
     }
 
-    /// Removes records, and returns how many of them were present.
-    pub(crate) fn remove(&mut self, positions: &[Position], extent: Extent) -> Result<u64, StreamRefusal> {
+    /// Removes records, and returns how many of them were present. A full stream needs `has_spare`.
+    pub(crate) fn remove(
+        &mut self,
+        positions: &[Position],
+        extent: Extent,
+        has_spare: bool,
+    ) -> Result<u64, StreamRefusal> {
         let mut head = self.head.ok_or(StreamRefusal::NotOwnTopic)?;
-        if self.is_full() {
+        if self.is_full() && !has_spare {
             return Err(StreamRefusal::StreamFull);
         }
 

@@ -1,8 +1,8 @@
-//! The metadata of queue messages: the last part of an append entry of version 1 or 2.
+//! The metadata of queue messages: the last part of an append entry of version 1 to 3.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
 //! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
-//! `Condition` instead).
+//! `Condition` instead). From version 3 on, a trim (kind 4 and count u64, or 5 and an id) may precede kind 1 or 2.
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,12 +11,14 @@ use super::Once;
 use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
-use crate::stream::{Condition, Id, WantedId};
+use crate::stream::{Condition, Id, TrimStrategy, WantedId};
 
 /// The version of an append entry whose last part is metadata.
 const WITH_META: u16 = 1;
 /// The version whose metadata may ask for ids.
 const WITH_IDS: u16 = 2;
+/// The version whose ids may name a trim.
+const WITH_TRIMS: u16 = 3;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -109,23 +111,7 @@ impl MessageMeta {
             out.put_i64_le(until);
             out.put_u128_le(key);
         }
-        match self.id {
-            None => {}
-            Some(WantedId::Next) => out.put_u8(0),
-            Some(WantedId::InMs(ms)) => {
-                out.put_u8(1);
-                out.put_u64_le(ms);
-            }
-            Some(WantedId::Exactly(Id { ms, seq })) => {
-                out.put_u8(2);
-                out.put_u64_le(ms);
-                out.put_u64_le(seq);
-            }
-            Some(WantedId::NextIf(condition)) => {
-                out.put_u8(3);
-                condition.write(out);
-            }
-        }
+        self.id.into_iter().for_each(|id| write_id(id, out));
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
@@ -156,18 +142,48 @@ impl MessageMeta {
             meta.once = Some(Once { until, key: u128::from_le_bytes(take(bytes)?) });
         }
         if fields & ID != 0 {
-            let kind = take(bytes)?;
-            let mut number = || take(bytes).map(u64::from_le_bytes);
-            meta.id = Some(match kind {
-                [0] => WantedId::Next,
-                [1] => WantedId::InMs(number()?),
-                [2] => WantedId::Exactly(Id { ms: number()?, seq: number()? }),
-                [3] => WantedId::NextIf(Condition::read(bytes)?),
-                _ => return None,
-            });
+            meta.id = Some(read_id(bytes)?);
         }
         Some(meta)
     }
+}
+
+fn write_id(id: WantedId, out: &mut BytesMut) {
+    let mut put = |kind: u8, numbers: &[u64]| {
+        out.put_u8(kind);
+        numbers.iter().for_each(|number| out.put_u64_le(*number));
+    };
+    match id {
+        WantedId::Next => put(0, &[]),
+        WantedId::InMs(ms) => put(1, &[ms]),
+        WantedId::Exactly(Id { ms, seq }) => put(2, &[ms, seq]),
+        WantedId::NextIf(condition) => {
+            put(3, &[]);
+            condition.write(out);
+        }
+        WantedId::Trimming { keep, .. } => {
+            match keep {
+                TrimStrategy::Newest(count) => put(4, &[count]),
+                TrimStrategy::From(Id { ms, seq }) => put(5, &[ms, seq]),
+            }
+            write_id(id.without_trim(), out);
+        }
+    }
+}
+
+fn read_id(bytes: &mut &[u8]) -> Option<WantedId> {
+    let kind = take(bytes)?;
+    let mut number = || take(bytes).map(u64::from_le_bytes);
+    let keep = match kind {
+        [0] => return Some(WantedId::Next),
+        [1] => return Some(WantedId::InMs(number()?)),
+        [2] => return Some(WantedId::Exactly(Id { ms: number()?, seq: number()? })),
+        [3] => return Condition::read(bytes).map(WantedId::NextIf),
+        [4] => TrimStrategy::Newest(number()?),
+        [5] => TrimStrategy::From(Id { ms: number()?, seq: number()? }),
+        _ => return None,
+    };
+    if matches!(bytes.first().copied(), Some(1 | 2)) { Some(read_id(bytes)?.with_trim(keep)) } else { None }
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
@@ -191,7 +207,12 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
 }
 
 fn version_of(metas: &[MessageMeta]) -> u16 {
-    if metas.iter().any(|meta| meta.id.is_some()) { WITH_IDS } else { WITH_META }
+    let needed = metas.iter().map(|meta| match meta.id {
+        None => WITH_META,
+        Some(WantedId::Trimming { .. }) => WITH_TRIMS,
+        Some(_) => WITH_IDS,
+    });
+    needed.max().unwrap_or(WITH_META)
 }
 
 impl Payload {
@@ -209,7 +230,7 @@ impl Payload {
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
             (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),
-            (Tag::Append, WITH_META | WITH_IDS) => {
+            (Tag::Append, WITH_META..=WITH_TRIMS) => {
                 let (metas, batches) = self.body.split_last()?;
                 let metas = read_all(metas, batches.len()).filter(|metas| version_of(metas) <= header.version)?;
                 Some(Appended { batches, metas })

@@ -36,10 +36,15 @@ impl Recent {
     /// Adds a key at `now`. Returns the keys that expired or were evicted.
     pub(crate) fn take(&mut self, once: Once, now: i64) -> Vec<u128> {
         self.put(once);
+        self.evict(now, FORGET_PER_TAKE)
+    }
+
+    /// Drops up to `count_max` keys that have expired at `now` or are too many, and returns them.
+    pub(crate) fn evict(&mut self, now: i64, count_max: usize) -> Vec<u128> {
         let is_over = |this: &Self, first: &Once| first.until <= now || this.ends.len() > limits::RECENT_KEYS_MAX;
         let mut gone = Vec::new();
         while let Some(first) = self.ends.first().copied().filter(|first| is_over(self, first))
-            && gone.len() < FORGET_PER_TAKE
+            && gone.len() < count_max
         {
             self.forget(first.key);
             gone.push(first.key);

@@ -3,7 +3,7 @@
 //! Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V1, V3, V4};
+use super::Level::{self, V1, V3, V4, V5};
 use crate::command::Tag;
 use crate::controller::topology::{AppliesTo, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
@@ -20,7 +20,7 @@ impl Tag {
     /// The level of each version of the tag's body, from version 0 on. A command in the body may need a higher level.
     pub const fn levels(self) -> &'static [Level] {
         match self {
-            Self::Append => &[V1, V1, V4],
+            Self::Append => &[V1, V1, V4, V5],
             Self::StreamBatch => &[V4],
             Self::Blank
             | Self::Membership

@@ -70,6 +70,13 @@ impl PartitionMachine {
     fn begin_append(&mut self, at: At, payload: &Payload, out: &mut Out) -> Appending {
         let expired = self.producers.forget_old(at.leader_ts);
         out.writes.extend(expired.into_iter().map(Write::ProducerGone));
+        // Otherwise only a new deduplication key drops expired ones, and a full stream may refuse every new key.
+        if self.stream.uses_spare() {
+            for key in self.cursors.forget_expired(at, out) {
+                self.stream.set_original(key, None);
+            }
+        }
+
         let position = self.state.log_bytes;
         self.state.log_bytes = position.saturating_add(payload.len() as u64);
         Appending { base_offset: self.state.next_offset, position, ..Appending::default() }
@@ -104,13 +111,28 @@ impl PartitionMachine {
         if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
             return Err(IdRefusal::StreamFull.into());
         }
+        Ok(Judgement::New(facts, self.judge_by_stream(batch, &facts, meta)?))
+    }
+
+    /// Checks a new batch against the stream's rules and bounds, and chooses its ids.
+    fn judge_by_stream(&self, batch: &[u8], facts: &BatchFacts, meta: Option<&MessageMeta>) -> Result<Run, IdRefusal> {
+        let block = Block::of_batch(batch, facts.record_count);
         let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
-        self.stream
-            .admit(Block::of_batch(batch, facts.record_count), &condition, self.extent())
-            .map_err(IdRefusal::Unmet)?;
         let wanted = meta.and_then(|meta| meta.id).unwrap_or(WantedId::Next);
-        let ids = self.stream.choose(wanted, &facts, self.state.next_offset, self.state.max_timestamp)?;
-        Ok(Judgement::New(facts, ids))
+        let deletes = || self.stream.deletes(block, wanted, self.extent());
+        match self.stream.admit(block, &condition, self.extent()) {
+            Err(UnmetCondition::KeysMax) if self.has_spare() && deletes() => {}
+            admitted => admitted?,
+        }
+
+        let ids = self.stream.choose(wanted, facts, self.state.next_offset, self.state.max_timestamp)?;
+        if wanted.is_chosen() && self.stream.is_full() {
+            let is_spared = self.has_spare() && (deletes() || self.stream.continues_run(ids, facts));
+            if !is_spared {
+                return Err(IdRefusal::StreamFull);
+            }
+        }
+        Ok(ids)
     }
 
     /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must

@@ -71,6 +71,13 @@ impl Cursors {
         gone
     }
 
+    /// Drops some expired deduplication keys, and returns them.
+    pub(super) fn forget_expired(&mut self, at: At, out: &mut Out) -> Vec<u128> {
+        let gone = self.recent.evict(at.leader_ts, limits::FORGET_PER_APPLY_MAX);
+        out.writes.extend(gone.iter().copied().map(Write::RecentGone));
+        gone
+    }
+
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.open.values_mut().for_each(|cursor| cursor.reserve(bytes));
     }

@@ -53,7 +53,8 @@ impl PartitionMachine {
                 trimmed
             }
             Command::Remove(positions) => {
-                let removed = self.stream.remove(&positions, extent)?;
+                let has_spare = self.has_spare();
+                let removed = self.stream.remove(&positions, extent, has_spare)?;
                 self.raise_log_start(at, extent.start, out);
                 removed
             }
@@ -94,6 +95,11 @@ impl PartitionMachine {
     pub(super) fn room(&self) -> usize {
         let of_queue: usize = self.cursors().map(|(_, cursor)| cursor.own_bytes()).sum();
         limits::CURSOR_BYTES_MAX.saturating_sub(of_queue + self.stream.bytes())
+    }
+
+    /// Whether a command that deletes, or that adds no state, may pass the stream's own bounds.
+    pub(super) fn has_spare(&self) -> bool {
+        self.stream.is_upgraded() && self.room() > 0
     }
 
     /// Ends every apply: writes the stream's changed rows, and tells the queue's cursor what the stream takes.

@@ -46,6 +46,19 @@ pub enum WantedId {
     Exactly(Id),
     /// The next id, if the condition holds. A duplicate is refused, so that its writer can tell.
     NextIf(Condition),
+    /// As `Exactly`, or without `seq` as `InMs`, from a writer that trims the stream next. Needs storage level 5.
+    Trimming {
+        ms: u64,
+        seq: Option<u64>,
+        keep: TrimStrategy,
+    },
+}
+
+/// The records that a trim keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrimStrategy {
+    Newest(u64),
+    From(Id),
 }
 
 /// Why a record gets no id, and is not appended.
@@ -61,6 +74,30 @@ pub enum IdRefusal {
     StreamFull,
     #[error(transparent)]
     Unmet(#[from] UnmetCondition),
+}
+
+impl WantedId {
+    /// Only a chosen id names its writer's trim, since only such an id is refused in a full stream.
+    #[must_use]
+    pub fn with_trim(self, keep: TrimStrategy) -> Self {
+        match self {
+            Self::InMs(ms) => Self::Trimming { ms, seq: None, keep },
+            Self::Exactly(Id { ms, seq }) => Self::Trimming { ms, seq: Some(seq), keep },
+            other => other,
+        }
+    }
+
+    #[must_use]
+    pub fn without_trim(self) -> Self {
+        match self {
+            Self::Trimming { ms, seq, .. } => seq.map_or(Self::InMs(ms), |seq| Self::Exactly(Id { ms, seq })),
+            other => other,
+        }
+    }
+
+    pub(crate) fn is_chosen(self) -> bool {
+        !matches!(self, Self::Next | Self::NextIf(_))
+    }
 }
 
 impl Id {

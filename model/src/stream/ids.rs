@@ -104,6 +104,11 @@ impl StreamState {
         Place::At(run.first.offset.saturating_add(ahead).min(to).max(from))
     }
 
+    /// Whether the log may have a record whose id is below `id`.
+    pub(super) fn may_begin_below(&self, id: Id, extent: Extent) -> bool {
+        self.place(id, extent) != Place::At(extent.start)
+    }
+
     /// The ids for a batch that is about to get the offsets from `offset` on. `newest_ms` is the largest timestamp
     /// before it: a record that is older, because a clock went back, cannot be found by its time.
     pub(crate) fn choose(
@@ -127,17 +132,15 @@ impl StreamState {
         let by_time = Id::stamped(batch.max_timestamp.max(newest_ms), offset);
         let id = match wanted {
             WantedId::Next | WantedId::NextIf(_) => next.max(by_time),
-            WantedId::InMs(ms) if ms == next.ms => next,
+            WantedId::InMs(ms) | WantedId::Trimming { ms, seq: None, .. } if ms == next.ms => next,
             WantedId::InMs(ms) => Id { ms, seq: 0 },
+            WantedId::Trimming { ms, seq, .. } => Id { ms, seq: seq.unwrap_or(0) },
             WantedId::Exactly(id) => id,
         };
         if id < next {
             return Err(IdRefusal::NotGreater);
         }
         id.plus(batch.record_count as u64 - 1).ok_or(IdRefusal::Exhausted)?;
-        if wanted != WantedId::Next && self.is_full() {
-            return Err(IdRefusal::StreamFull);
-        }
 
         let is_stamped = id == by_time && batch.max_timestamp >= newest_ms;
         Ok(Run { first: Position { offset, id }, is_stamped })
@@ -149,11 +152,16 @@ impl StreamState {
         let Position { offset, id } = run.first;
         self.set_head(Head { last: id.plus(batch.record_count as u64 - 1).unwrap_or(Id::MAX), ..head });
 
-        let before = self.ids.before(self.ids.len());
-        if before.is_stamped != run.is_stamped || before.id_at(offset, batch.max_timestamp) != Some(id) {
+        if !self.continues_run(run, batch) {
             self.ids.push(run);
             self.touched.insert(Key::Run(offset));
         }
+    }
+
+    /// Whether the ids of a new batch follow from the last run, and so cost no memory.
+    pub(crate) fn continues_run(&self, run: Run, batch: &BatchFacts) -> bool {
+        let last = self.ids.before(self.ids.len());
+        last.is_stamped == run.is_stamped && last.id_at(run.first.offset, batch.max_timestamp) == Some(run.first.id)
     }
 
     pub(crate) fn begin(&mut self, extent: Extent) {

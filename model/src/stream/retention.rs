@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, UnmetCondition};
+use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -119,6 +119,24 @@ impl StreamState {
             return Err(UnmetCondition::KeysMax);
         }
         Ok(())
+    }
+
+    /// Whether appending a batch deletes a record: by the rules, or by the trim that its writer names.
+    pub(crate) fn deletes(&self, batch: Block, wanted: WantedId, extent: Extent) -> bool {
+        let StreamLimits { messages, bytes, discard, .. } = self.limits;
+        let length = self.count(extent.start, extent.next);
+        let overflows = messages.is_some_and(|max| length + batch.records > max)
+            || bytes.is_some_and(|max| self.sizes.total + batch.bytes > max);
+        if overflows && discard == Discard::Old {
+            return true;
+        }
+
+        match wanted {
+            WantedId::NextIf(condition) => condition.replaces == Replaces::All || !self.replaced(&condition).is_empty(),
+            WantedId::Trimming { keep: TrimStrategy::Newest(count), .. } => length >= count,
+            WantedId::Trimming { keep: TrimStrategy::From(id), .. } => self.may_begin_below(id, extent),
+            WantedId::Next | WantedId::InMs(_) | WantedId::Exactly(_) => false,
+        }
     }
 
     fn check_expected(&self, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {

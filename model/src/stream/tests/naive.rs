@@ -64,7 +64,7 @@ impl Naive {
                 (_, Ok(id)) => assert_eq!(log.position(next).id, id),
                 (WantedId::Exactly(id), Err(_)) => assert!(self.ids.last() >= Some(&id)),
                 (WantedId::InMs(ms), Err(_)) => assert!(self.ids.last().is_some_and(|last| last.ms > ms)),
-                (WantedId::Next | WantedId::NextIf(_), Err(refusal)) => panic!("{refusal}"),
+                (_, Err(refusal)) => panic!("{refusal}"),
             },
             Step::Trim(at) => {
                 let kept = self.present.split_off(&offset(at));

@@ -14,6 +14,14 @@ impl Log {
         self
     }
 
+    /// Makes the stream's state take a little more than `bytes` more, by removed offsets that the log never reaches.
+    fn load(&mut self, bytes: usize) {
+        let value = Some(Value::Chunk(ackset::Chunk::Bits(vec![0x5555_5555_5555_5555; 1_024])));
+        let keys = (1..=bytes as i64 / 8_192).map(Key::Gone);
+        let rows = keys.map(|key| Write::Stream(Row { key, value: value.clone() }));
+        self.machine = PartitionMachine::restore(self.machine.rows().into_iter().chain(rows));
+    }
+
     /// Adds consumers with long names, each later than the last, until one is refused.
     fn crowd(&mut self, which: CursorRef) {
         for number in 0.. {
@@ -99,4 +107,49 @@ fn the_idle_consumers_of_other_cursors_stop_no_cursor() {
     let workers = log.open(&long_name(0), Rules::default()).unwrap();
     assert_eq!(log.take(workers, "ann", 50), Ok(50));
     log.assert_restores();
+}
+
+#[test]
+fn a_full_bucket_takes_what_replaces_or_removes_a_record_up_to_the_hard_bound() {
+    let mut log = Log::with(StreamLimits { per_key: Some(1), ..BUCKET });
+    (0..3).for_each(|key| log.put(key).unwrap());
+    log.load(limits::STREAM_BYTES_MAX);
+    assert_eq!(log.put(0), Err(UnmetCondition::KeysMax));
+
+    let mut log = log.upgraded();
+    assert_eq!([0, 9].map(|key| log.put(key)), [Ok(()), Err(UnmetCondition::KeysMax)]);
+    assert_eq!(log.run(Command::Remove(vec![log.position(2)])), Ok(Reply::Changed(1)));
+    assert_eq!(log.add_if(Condition { key: Some(9), replaces: Replaces::All, ..Condition::default() }), Ok(()));
+
+    log.load(limits::CURSOR_BYTES_MAX);
+    assert_eq!(log.put(9), Err(UnmetCondition::KeysMax));
+    assert_eq!(log.run(Command::Remove(vec![log.position(4)])), Err(StreamRefusal::StreamFull));
+}
+
+#[test]
+fn a_full_stream_takes_a_chosen_id_that_costs_nothing_or_whose_writer_trims() {
+    let mut log = Log::stream().upgraded();
+    (1..=3).for_each(|ms| _ = log.add(WantedId::InMs(ms)).unwrap());
+    log.load(limits::STREAM_BYTES_MAX);
+
+    let trimming = |ms, keep| WantedId::InMs(ms).with_trim(keep);
+    for idle in [WantedId::InMs(4), trimming(4, TrimStrategy::Newest(4)), trimming(4, TrimStrategy::From(id(1, 0)))] {
+        assert_eq!(log.add(idle), Err(IdRefusal::StreamFull));
+    }
+    assert_eq!(log.add(trimming(4, TrimStrategy::Newest(3))), Ok(id(4, 0)));
+    assert_eq!(log.add(trimming(5, TrimStrategy::From(id(2, 0)))), Ok(id(5, 0)));
+    assert_eq!(log.add(WantedId::InMs(5)), Ok(id(5, 1)));
+    assert_eq!(log.run(Command::Remove(vec![log.position(1)])), Ok(Reply::Changed(1)));
+}
+
+#[test]
+fn a_full_stream_drops_its_expired_deduplication_keys_though_it_refuses() {
+    let mut log = Log::with(StreamLimits::default()).upgraded();
+    let once = Some(Once { until: log.now + 1, key: 7 });
+    log.append_with(1, MessageMeta { id: Some(WantedId::Next), once, ..MessageMeta::default() });
+    log.load(limits::STREAM_BYTES_MAX);
+
+    log.now += 1;
+    assert_eq!(log.put(1), Err(UnmetCondition::KeysMax));
+    assert_eq!(log.machine.stream().original(7), None);
 }

@@ -61,6 +61,7 @@ fn requests() {
             gone: vec![3, 1_000],
         };
         let ids = [None, Some(WantedId::Next), Some(WantedId::InMs(300)), Some(WantedId::Exactly(AT.id))];
+        let trimming = WantedId::Exactly(AT.id).with_trim(model::stream::TrimStrategy::Newest(300));
         variants!(golden, Request {
             Publish: Request::Publish(vec![PublishOptions::default(), OPTIONS]);
             Letters: Request::Letters(vec![letter()]);
@@ -74,7 +75,8 @@ fn requests() {
             Deliver: Request::Deliver { attachment: ATTACHMENT, push: 1, items: vec![ITEM] };
             ReportConsumers: Request::ReportConsumers;
             Reply: Request::Reply(1 << 127 | 3);
-            Append: Request::Append(ids.map(|id| (OPTIONS, id)).into());
+            Append: Request::Append(ids.map(|id| (OPTIONS, id)).into()),
+                Request::Append(vec![(OPTIONS, Some(trimming))]);
             Stream: Request::Stream(Call::Describe);
         });
         variants!(golden, SeekTo {

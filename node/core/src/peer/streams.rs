@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
+pub use model::stream::TrimStrategy;
 use model::stream::{
     Claimed, ConsumerView, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView, Terms,
     Usage,
@@ -132,12 +133,6 @@ pub struct TrimRequest {
     pub block: u64,
     /// The most offsets to trim.
     pub limit: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TrimStrategy {
-    Newest(u64),
-    From(Id),
 }
 
 /// New counters for a stream; see `StreamView`. `id` must not be below the id of a record.

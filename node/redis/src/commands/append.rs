@@ -140,7 +140,7 @@ impl<'a> Add<'a> {
             key: None,
             value: parts.value,
             headers: &parts.headers,
-            id: self.id,
+            id: self.trimming.keep.map_or(self.id, |keep| self.id.with_trim(keep)),
             once: self.once.as_deref(),
         };
         let appended = client.cursors().append(stream, &entry)?;

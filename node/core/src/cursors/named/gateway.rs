@@ -90,7 +90,8 @@ impl Cursors {
         }
 
         let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
-        let appended = self.publish(queue, Message { batch, options, unconfirmed: false }, Some(entry.id));
+        let id = if self.image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
+        let appended = self.publish(queue, Message { batch, options, unconfirmed: false }, Some(id));
         Ok(Box::pin(async move {
             match appended.await {
                 Ok(Some(position)) => Ok(position),

@@ -101,6 +101,12 @@ impl Handle {
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
+    /// An entry names its writer's trim only where the stream's bound asks for it.
+    fn needed_of(&self, id: WantedId) -> WantedId {
+        let uses_spare = || self.local.raft().partition(|machine| machine.stream().uses_spare()) == Some(true);
+        if matches!(id, WantedId::Trimming { .. }) && !uses_spare() { id.without_trim() } else { id }
+    }
+
     /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may
     /// come back.
     fn note(&self, arrival: &Arrival, now_ms: i64) -> MessageMeta {
@@ -118,6 +124,7 @@ impl Handle {
             _ => arguments.dedup_ms.or(id.map(|_| DEDUP_MS)),
         });
         let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
+        let id = id.map(|id| self.needed_of(id));
         MessageMeta { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false, id }
     }
 }
