@@ -160,6 +160,9 @@ pub const CURSOR_BYTES_SPARE: usize = 256 * 1024;
 pub const STREAM_BYTES_MAX: usize = CURSOR_BYTES_MAX - NAMED_CURSORS_BYTES_MAX;
 /// Bytes of that state which new keys leave free, so that a full stream's keys can be replaced and removed.
 pub const STREAM_BYTES_SPARE: usize = 4 * 1024 * 1024;
+/// Bytes of that state up to which a stream notes the size of each new record, for about three million records. The
+/// rest holds the deduplication keys and the expected keys, so that sizes never make a stream refuse a record.
+pub const STREAM_BYTES_SIZED: usize = STREAM_BYTES_MAX / 2;
 /// The newest records whose keys a stream without an index knows, if their writers expect something of those keys.
 pub const KEYS_EXPECTED_MAX: usize = 64 * 1024;
 /// Words of a subject.
@@ -237,6 +240,8 @@ const _: () = assert!(
         + CONFIG_CHANGES_KEPT * (GROUP_ID_BYTES_MAX + 2 * 4 * CONFIG_CHANGE_CHARS + 128)
         < SNAPSHOT_BYTES_MAX
 );
+const _: () =
+    assert!(STREAM_BYTES_SIZED + (RECENT_KEYS_MAX + KEYS_EXPECTED_MAX) * 100 + STREAM_BYTES_SPARE < STREAM_BYTES_MAX);
 const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);
 const _: () = assert!(DEAD_TARGETS_MAX <= TARGETS_MAX);
 const _: () = assert!(KEY_WINDOW_MIN < KEY_READ_MAX && KEY_READ_MAX < KEY_WINDOW_MAX);

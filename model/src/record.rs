@@ -185,6 +185,23 @@ pub fn thinned_batch(facts: &BatchFacts, base_offset: i64, leader_epoch: i32, bo
     Bytes::from(batch)
 }
 
+/// Like [`sample_batch`], with a record for each key of less than 50 bytes, which has neither value nor headers.
+pub fn keyed_batch(keys: &[&str], timestamp: i64) -> Bytes {
+    let mut records: Vec<u8> = Vec::new();
+    for (delta, key) in keys.iter().enumerate() {
+        // Kafka's zigzag encoding doubles a small number, and writes -1 as 1.
+        records.extend([key.len() + 6, 0, 0, delta, key.len()].map(|number| 2 * number as u8));
+        records.extend(key.as_bytes());
+        records.extend_from_slice(&[1, 0]);
+    }
+
+    let mut batch = sample_batch(&sample_facts(keys.len() as i32, timestamp), records.len()).to_vec();
+    batch[BATCH_HEADER_BYTES..].copy_from_slice(&records);
+    let crc = crc32c::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    Bytes::from(batch)
+}
+
 /// Facts of a batch of `record_count` records without a producer, a start for [`sample_batch`].
 pub fn sample_facts(record_count: i32, timestamp: i64) -> BatchFacts {
     BatchFacts {

@@ -47,7 +47,7 @@ impl PartitionMachine {
             let reply = match self.judge(at, batch, meta, &entry) {
                 Ok(Judgement::New(facts, ids)) => {
                     let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
-                    self.stream.note(Block::of_batch(batch, facts.record_count), &condition, self.extent());
+                    self.stream.note(batch, Block::of_batch(batch, facts.record_count), &condition, self.extent());
                     self.stream.append(ids, &facts);
                     self.accept(at, &facts, meta, &mut entry, out);
                     self.identify(ids.first, meta)

@@ -26,6 +26,8 @@ pub enum Key {
     /// The key of the record at this offset.
     Indexed(i64),
     Upgraded,
+    /// The page of records' sizes that begins at this offset.
+    Sizes(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,6 +75,7 @@ impl Key {
             Key::Block(offset) => of(8, &offset.to_be_bytes()),
             Key::Indexed(offset) => of(9, &offset.to_be_bytes()),
             Key::Upgraded => of(10, &[]),
+            Key::Sizes(offset) => of(11, &offset.to_be_bytes()),
         }
     }
 }

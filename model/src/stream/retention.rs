@@ -173,7 +173,7 @@ impl StreamState {
     }
 
     /// Notes an admitted batch that is about to be appended to a log of this extent, and removes what it replaces.
-    pub(crate) fn note(&mut self, batch: Block, condition: &Condition, extent: Extent) {
+    pub(crate) fn note(&mut self, batch: &[u8], block: Block, condition: &Condition, extent: Extent) {
         if self.limits.version == 0 {
             return;
         }
@@ -181,13 +181,13 @@ impl StreamState {
             Replaces::All => self.erase(extent.start, extent.next),
             _ => self.replaced(condition).into_iter().for_each(|offset| self.erase(offset, offset + 1)),
         }
-        self.touched.insert(Key::Block(self.sizes.add(extent.next, batch)));
+        self.add_sizes(extent.next, batch, block);
 
         let Some(key) = condition.key else { return self.index.remove(0, extent.next, &mut self.touched) };
         if !self.limits.is_indexed && self.index.by_offset.len() >= limits::KEYS_EXPECTED_MAX {
             self.index.remove(0, self.indexed_from(extent) + 1, &mut self.touched);
         }
-        self.index.push(extent.next, Indexed { key, bytes: batch.bytes });
+        self.index.push(extent.next, Indexed { key, bytes: block.bytes });
         self.touched.insert(Key::Indexed(extent.next));
     }
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, Owner, Part, Position, Progress, Run,
-    StreamLimits, StreamState, Upgraded,
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, Owner, Part, Position, Progress, RecordSize,
+    Run, StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -35,6 +35,7 @@ pub enum Value {
     Leased(Owner, Lease),
     Delivered(Delivered),
     Upgraded(Named<Upgraded>),
+    Sizes(Vec<RecordSize>),
 }
 
 /// A row to write, or without a value to delete.
@@ -64,6 +65,7 @@ impl StreamState {
             Key::Block(offset) => self.sizes.blocks.get(&offset).copied().map(Value::Block),
             Key::Indexed(offset) => self.index.by_offset.get(&offset).copied().map(Value::Indexed),
             Key::Upgraded => self.upgraded.map(Named).map(Value::Upgraded),
+            Key::Sizes(offset) => self.sizes.of_records.pages.get(&offset).cloned().map(Value::Sizes),
         };
         Row { key, value }
     }
@@ -77,6 +79,7 @@ impl StreamState {
             .chain(self.originals.keys().copied().map(Key::Original))
             .chain(self.cost.samples.keys().copied().map(Key::Sample))
             .chain(self.sizes.blocks.keys().copied().map(Key::Block))
+            .chain(self.sizes.of_records.pages.keys().copied().map(Key::Sizes))
             .chain(self.index.by_offset.keys().copied().map(Key::Indexed));
         let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
         own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
@@ -98,6 +101,7 @@ impl StreamState {
             }
             (Key::Indexed(offset), Value::Indexed(indexed)) => self.index.push(offset, indexed),
             (Key::Upgraded, Value::Upgraded(Named(upgraded))) => self.upgraded = Some(upgraded),
+            (Key::Sizes(offset), Value::Sizes(page)) => return self.sizes.of_records.put(offset, page),
             _ => return false,
         }
         true

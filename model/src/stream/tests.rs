@@ -67,7 +67,10 @@ impl Log {
     }
 
     fn append_with(&mut self, count: i32, meta: MessageMeta) -> AppendReply {
-        let batch = sample_batch(&sample_facts(count, self.now), 0);
+        self.append_batch(sample_batch(&sample_facts(count, self.now), 0), meta)
+    }
+
+    fn append_batch(&mut self, batch: Bytes, meta: MessageMeta) -> AppendReply {
         let payload = Payload::append_queue(self.now, Flags::AMQP, vec![batch], &[meta]);
         let reply = self.apply(|machine, at, out| machine.apply(at, &payload, out));
         self.times.resize(self.machine.next_offset() as usize, self.now);

@@ -5,8 +5,8 @@ use model::machine::Write;
 use model::named::Named;
 use model::stream::{
     Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
-    Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RetentionPolicy, Row, Rules,
-    Run, Start, StreamLimits, Take, Terms, Upgraded, Value, When,
+    Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RecordSize, RetentionPolicy,
+    Row, Rules, Run, Start, StreamLimits, Take, Terms, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -133,6 +133,7 @@ fn keys() {
             Block: Key::Block(300);
             Indexed: Key::Indexed(300);
             Upgraded: Key::Upgraded;
+            Sizes: Key::Sizes(256);
         });
     });
 }
@@ -159,6 +160,7 @@ fn values() {
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
             Upgraded: Value::Upgraded(Named(Upgraded { from: 300 }));
+            Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
         });
     });
 }

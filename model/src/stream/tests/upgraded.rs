@@ -2,6 +2,7 @@
 
 use super::retention::BUCKET;
 use super::*;
+use crate::record::keyed_batch;
 
 fn filtered(subjects: &[&str]) -> Rules {
     let subjects = subjects.iter().map(|subject| (*subject).to_owned()).collect();
@@ -12,6 +13,12 @@ impl Log {
     fn upgraded(mut self) -> Self {
         self.run(Command::Upgrade).unwrap();
         self
+    }
+
+    /// Appends a record that counts 23 bytes more than its body. Returns whether the stream has taken it.
+    fn offer(&mut self, body_bytes: usize) -> bool {
+        let batch = sample_batch(&sample_facts(1, self.now), body_bytes);
+        matches!(self.append_batch(batch, MessageMeta::default()), AppendReply::Ok { .. })
     }
 
     /// Makes the stream's state take a little more than `bytes` more, by removed offsets that the log never reaches.
@@ -152,4 +159,69 @@ fn a_full_stream_drops_its_expired_deduplication_keys_though_it_refuses() {
     log.now += 1;
     assert_eq!(log.put(1), Err(UnmetCondition::KeysMax));
     assert_eq!(log.machine.stream().original(7), None);
+}
+
+#[test]
+fn the_limit_of_bytes_binds_when_only_the_small_records_leave() {
+    let limits = StreamLimits { bytes: Some(1_000_000), discard: Discard::New, ..StreamLimits::default() };
+    let mut log = Log::with(limits).upgraded();
+    let mut held = 0;
+    for _ in 0..100 {
+        let small = log.machine.next_offset();
+        assert!(log.offer(1));
+        held += u64::from(log.offer(50_000));
+        log.run(Command::Remove(vec![log.position(small)])).unwrap();
+        assert_eq!(log.bytes(), held * 50_023);
+    }
+    assert_eq!(held, 19);
+    log.assert_restores();
+}
+
+#[test]
+fn the_oldest_records_of_mixed_sizes_go_until_the_rest_fits() {
+    let mut log = Log::with(StreamLimits { bytes: Some(200_000), ..StreamLimits::default() }).upgraded();
+    let body_bytes = |offset: i64| if offset % 7 == 0 { 500_u64 } else { 1 };
+    for offset in 0..3_000 {
+        assert!(log.offer(body_bytes(offset) as usize));
+        assert!(log.bytes() <= 200_000);
+    }
+
+    let held: u64 = log.kept().into_iter().map(|offset| body_bytes(offset) + 23).sum();
+    assert_eq!(log.bytes(), held);
+    assert!(held + body_bytes(log.machine.log_start() - 1) + 23 > 200_000, "no record has gone too soon");
+    log.assert_restores();
+}
+
+#[test]
+fn a_record_of_a_batch_leaves_with_its_own_size_or_else_with_its_share() {
+    let mut log = Log::with(StreamLimits::default()).upgraded();
+    log.append_batch(keyed_batch(&["a", "a.much.longer.key", "b"], log.now), MessageMeta::default());
+    log.run(Command::Remove(vec![log.position(1)])).unwrap();
+    assert_eq!(log.bytes(), 2 * 31);
+
+    log.append_batch(sample_batch(&sample_facts(4, log.now), 400), MessageMeta::default());
+    log.run(Command::Trim { before: 4 }).unwrap();
+    assert_eq!(log.bytes(), 3 * 123);
+    log.assert_restores();
+}
+
+#[test]
+fn older_records_keep_their_estimate_and_take_no_bytes_from_newer_ones() {
+    let mut log = Log::with(StreamLimits::default());
+    assert_eq!([100_000, 1, 200].map(|body_bytes| log.offer(body_bytes)), [true; 3]);
+
+    let mut log = log.upgraded();
+    assert!(log.offer(77));
+    log.run(Command::Remove(vec![log.position(1)])).unwrap();
+    assert_eq!(log.bytes(), 100_023 + 24 + 100, "the small record has left as large as its neighbour");
+    log.run(Command::Trim { before: 3 }).unwrap();
+    assert_eq!(log.bytes(), 100);
+}
+
+#[test]
+fn a_stream_without_room_for_sizes_takes_records_all_the_same() {
+    let mut log = Log::with(StreamLimits::default()).upgraded();
+    log.load(limits::STREAM_BYTES_SIZED);
+    assert!(log.offer(77));
+    assert_eq!((log.bytes(), log.machine.stream().sizes.of_records.pages.len()), (100, 0));
 }

@@ -1,6 +1,8 @@
 //! The golden logs about the rules that a log has from its upgrade on (ADR 027).
 
+use model::command::Payload;
 use model::named::Named;
+use model::record::{keyed_batch, sample_batch, sample_facts};
 use model::stream::{Change, Command, Leases, RetentionPolicy, Rules, StreamLimits};
 
 use super::cursors::open;
@@ -49,4 +51,20 @@ pub(super) fn idle_consumers(log: &mut Log<'_>) {
         log.change(cursor, (0..10).map(|number| Change::AddConsumer(format!("{round}{number:0999}"))));
     }
     log.take(cursor, "ann", &Vec::from_iter(1..100));
+}
+
+pub(super) fn sizes(log: &mut Log<'_>) {
+    let append = |log: &mut Log<'_>, body_bytes: &[usize]| {
+        let batches = body_bytes.iter().map(|bytes| sample_batch(&sample_facts(1, log.now_ms), *bytes)).collect();
+        log.apply(Payload::append(log.now_ms, batches));
+    };
+    log.set_limits(StreamLimits { bytes: Some(101_000), ..StreamLimits::default() });
+    append(log, &[100_000, 1, 200]);
+    log.commands([Command::Upgrade]);
+
+    append(log, &[1, 200, 1]);
+    log.apply(Payload::append(log.now_ms, vec![keyed_batch(&["a", "a.longer.key"], log.now_ms)]));
+    log.produce(3);
+    log.commands([Command::Remove(log.positions(&[1, 3, 7, 9]))]);
+    append(log, &[100_800]);
 }
