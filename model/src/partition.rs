@@ -113,7 +113,7 @@ impl PartitionMachine {
         if matches!(reply, Reply::Dead(_)) {
             invariants::count(InvariantId::DeadEntry);
         }
-        self.finish_stream(out);
+        self.finish_stream(at, out);
         self.forget_unread(out);
         self.moved.caught_up_to(at.index, out);
         self.state.applied_index = at.index;

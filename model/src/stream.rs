@@ -80,7 +80,7 @@ pub struct StreamState {
 impl StreamState {
     /// Estimated memory use.
     pub fn bytes(&self) -> usize {
-        self.own_bytes() + self.cursors.bytes()
+        self.own_bytes() + self.index.stale_bytes() + self.cursors.bytes()
     }
 
     fn own_bytes(&self) -> usize {

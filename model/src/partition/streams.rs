@@ -103,7 +103,13 @@ impl PartitionMachine {
     }
 
     /// Ends every apply: writes the stream's changed rows, and tells the queue's cursor what the stream takes.
-    pub(super) fn finish_stream(&mut self, out: &mut Out) {
+    pub(super) fn finish_stream(&mut self, at: At, out: &mut Out) {
+        let had_surplus = self.stream.has_surplus();
+        self.stream.sweep();
+        if had_surplus {
+            self.trim_to_rules(at, out);
+        }
+
         self.stream.forget_runs(self.state.log_start);
         let mut rows = Vec::new();
         self.stream.take_rows(&mut rows);

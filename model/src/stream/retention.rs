@@ -78,13 +78,21 @@ impl StreamState {
         self.touched.insert(Key::Keeping);
 
         if let Some(max) = limits.per_key.filter(|_| limits.per_key != before.per_key) {
-            let surplus = self.index.by_key.values().flat_map(|offsets| offsets.iter().rev().skip(max as usize));
-            for offset in surplus.copied().collect::<Vec<_>>() {
-                self.erase(offset, offset + 1);
-            }
+            self.erase_surplus(max, extent);
         }
         if limits.retention == RetentionPolicy::Interest {
             self.erase_unwanted(&[(extent.start, extent.next)], extent);
+        }
+    }
+
+    /// Removes all but the newest `max` records of each key. An upgraded log leaves that to its sweep.
+    fn erase_surplus(&mut self, max: u64, extent: Extent) {
+        if self.is_upgraded() {
+            return self.change_upgraded(|upgraded| upgraded.surplus_from = Some(extent.start));
+        }
+        let surplus = self.index.by_key.values().flat_map(|offsets| offsets.iter().rev().skip(max as usize));
+        for offset in surplus.copied().collect::<Vec<_>>() {
+            self.erase(offset, offset + 1);
         }
     }
 
@@ -179,11 +187,15 @@ impl StreamState {
         }
         match condition.replaces {
             Replaces::All => self.erase(extent.start, extent.next),
-            _ => self.replaced(condition).into_iter().for_each(|offset| self.erase(offset, offset + 1)),
+            _ => {
+                for run in self.replaced(condition).chunk_by(|a, b| a + 1 == *b) {
+                    self.erase(run[0], run[0] + run.len() as i64);
+                }
+            }
         }
         self.add_sizes(extent.next, batch, block);
 
-        let Some(key) = condition.key else { return self.index.remove(0, extent.next, &mut self.touched) };
+        let Some(key) = condition.key else { return self.unindex(0, extent.next) };
         if !self.limits.is_indexed && self.index.by_offset.len() >= limits::KEYS_EXPECTED_MAX {
             self.index.remove(0, self.indexed_from(extent) + 1, &mut self.touched);
         }
@@ -197,7 +209,8 @@ impl StreamState {
         if retention == RetentionPolicy::Interest && self.cursor_count() == 0 {
             return extent.next;
         }
-        if discard != Discard::Old {
+        // The surplus of keys goes first, and may leave room for the oldest records.
+        if discard != Discard::Old || self.has_surplus() {
             return extent.start;
         }
         let by_count = messages.map_or(extent.start, |max| self.back_from(extent.next, max, extent));
@@ -215,7 +228,7 @@ impl StreamState {
 
     /// The number of keys, if the index has every record.
     pub(super) fn keys(&self, extent: Extent) -> Option<u64> {
-        (self.indexed_from(extent) <= extent.start).then_some(self.index.by_key.len() as u64)
+        (self.indexed_from(extent) <= extent.start).then(|| self.index.key_count() as u64)
     }
 
     /// Removes the records of `from..to`, which lie in the log.

@@ -63,7 +63,9 @@ impl StreamState {
             Key::Cursor(..) => None,
             Key::Keeping => (self.limits.version > 0).then(|| Value::Keeping(Box::new(Named(self.limits)))),
             Key::Block(offset) => self.sizes.blocks.get(&offset).copied().map(Value::Block),
-            Key::Indexed(offset) => self.index.by_offset.get(&offset).copied().map(Value::Indexed),
+            Key::Indexed(offset) => {
+                self.index.by_offset.get(&offset).or(self.index.stale.get(&offset)).copied().map(Value::Indexed)
+            }
             Key::Upgraded => self.upgraded.map(Named).map(Value::Upgraded),
             Key::Sizes(offset) => self.sizes.of_records.pages.get(&offset).cloned().map(Value::Sizes),
         };
@@ -80,7 +82,7 @@ impl StreamState {
             .chain(self.cost.samples.keys().copied().map(Key::Sample))
             .chain(self.sizes.blocks.keys().copied().map(Key::Block))
             .chain(self.sizes.of_records.pages.keys().copied().map(Key::Sizes))
-            .chain(self.index.by_offset.keys().copied().map(Key::Indexed));
+            .chain(self.index.stale.keys().chain(self.index.by_offset.keys()).copied().map(Key::Indexed));
         let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
         own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
     }
@@ -210,6 +212,7 @@ impl Restored {
             }
         }
 
+        stream.index.make_stale(stream.upgraded.map_or(0, |upgraded| upgraded.stale_below));
         for (number, rows) in of_each {
             stream.cursors.insert(number, Cursor::from_rows(rows)?);
         }

@@ -130,7 +130,7 @@ impl StreamState {
             self.touched.insert(Key::Block(first));
         }
         self.sizes.of_records.remove(from..to, &mut self.touched);
-        self.index.remove(from, to, &mut self.touched);
+        self.unindex(from, to);
     }
 
     /// The offset below which records must go for the stream to have `bytes_max` bytes.

@@ -4,11 +4,19 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Extent, Key, StreamState};
+use crate::limits;
+use crate::named::is_default;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgraded {
     /// The offset of the first record that was appended under these rules.
     pub from: i64,
+    /// The index's entries below this offset are stale.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stale_below: i64,
+    /// From this offset on, a key may have more records than a new limit allows.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub surplus_from: Option<i64>,
 }
 
 impl StreamState {
@@ -18,8 +26,52 @@ impl StreamState {
 
     pub(crate) fn upgrade(&mut self, extent: Extent) {
         if !self.is_upgraded() {
-            self.upgraded = Some(Upgraded { from: extent.next });
+            self.upgraded = Some(Upgraded { from: extent.next, ..Upgraded::default() });
             self.touched.insert(Key::Upgraded);
         }
+    }
+
+    /// Does nothing in a log that is not upgraded.
+    pub(super) fn change_upgraded(&mut self, change: impl FnOnce(&mut Upgraded)) {
+        if let Some(upgraded) = &mut self.upgraded {
+            change(upgraded);
+            self.touched.insert(Key::Upgraded);
+        }
+    }
+
+    /// Takes `from..to` out of the index. An upgraded log leaves most of a large deletion to later applies.
+    pub(super) fn unindex(&mut self, from: i64, to: i64) {
+        if self.is_upgraded() && self.index.is_long_prefix(from, to) {
+            self.index.make_stale(to);
+            self.change_upgraded(|upgraded| upgraded.stale_below = to);
+        } else {
+            self.index.remove(from, to, &mut self.touched);
+        }
+    }
+
+    /// Whether a new limit for each key has yet to reach all records.
+    pub(crate) fn has_surplus(&self) -> bool {
+        self.upgraded.is_some_and(|upgraded| upgraded.surplus_from.is_some())
+    }
+
+    /// Whether a large deletion needs further applies.
+    pub fn has_leftovers(&self) -> bool {
+        self.has_surplus() || !self.index.stale.is_empty()
+    }
+
+    /// Does a bounded part of what large deletions have left.
+    pub(crate) fn sweep(&mut self) {
+        self.index.forget_stale(&mut self.touched);
+        let Some(from) = self.upgraded.and_then(|upgraded| upgraded.surplus_from) else { return };
+
+        let mut entries = self.index.by_offset.range(from..).map(|(offset, indexed)| (*offset, indexed.key));
+        let some: Vec<(i64, u128)> = entries.by_ref().take(limits::FORGET_PER_APPLY_MAX).collect();
+        let rest = entries.next().map(|(offset, _)| offset);
+        for (offset, key) in some {
+            if self.limits.per_key.is_some_and(|max| self.index.count(key) as u64 > max) {
+                self.erase(offset, offset + 1);
+            }
+        }
+        self.change_upgraded(|upgraded| upgraded.surplus_from = rest);
     }
 }

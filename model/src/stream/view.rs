@@ -116,7 +116,7 @@ impl StreamState {
     pub fn usage(&self, extent: Extent) -> Usage {
         Usage {
             view: self.view(extent),
-            version: self.limits.version,
+            version: self.limits.version - u64::from(self.has_surplus()),
             bytes: self.sizes.total,
             keys: self.keys(extent),
             first_ms: None,

@@ -33,6 +33,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-conflicts", upgraded::conflicts),
     ("5/log-idle-consumers", upgraded::idle_consumers),
     ("5/log-sizes", upgraded::sizes),
+    ("5/log-large-deletions", upgraded::large_deletions),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.

@@ -159,7 +159,8 @@ fn values() {
             Indexed: Value::Indexed(Indexed { key: 1 << 127 | 2, bytes: 300 });
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
-            Upgraded: Value::Upgraded(Named(Upgraded { from: 300 }));
+            Upgraded: Value::Upgraded(Named(Upgraded { from: 300, ..Upgraded::default() })),
+                Value::Upgraded(Named(Upgraded { from: 300, stale_below: 301, surplus_from: Some(302) }));
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
         });
     });

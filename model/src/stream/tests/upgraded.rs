@@ -4,6 +4,8 @@ use super::retention::BUCKET;
 use super::*;
 use crate::record::keyed_batch;
 
+const STEP: i64 = limits::FORGET_PER_APPLY_MAX as i64;
+
 fn filtered(subjects: &[&str]) -> Rules {
     let subjects = subjects.iter().map(|subject| (*subject).to_owned()).collect();
     Rules { leases: Some(Box::new(Leases { subjects, pending_max: 1_000, ..Leases::default() })), ..Rules::default() }
@@ -19,6 +21,17 @@ impl Log {
     fn offer(&mut self, body_bytes: usize) -> bool {
         let batch = sample_batch(&sample_facts(1, self.now), body_bytes);
         matches!(self.append_batch(batch, MessageMeta::default()), AppendReply::Ok { .. })
+    }
+
+    /// A bucket in which the record at each of `count` offsets has the key `key_of(offset)`.
+    fn bucket(count: i64, key_of: impl Fn(i64) -> i64) -> Self {
+        let mut log = Log::with(StreamLimits { per_key: None, ..BUCKET }).upgraded();
+        (0..count).for_each(|offset| log.put(key_of(offset) as u128).unwrap());
+        log
+    }
+
+    fn indexed_rows(&self) -> i64 {
+        self.rows.values().filter(|row| matches!(row, Write::Stream(Row { key: Key::Indexed(_), .. }))).count() as i64
     }
 
     /// Makes the stream's state take a little more than `bytes` more, by removed offsets that the log never reaches.
@@ -224,4 +237,46 @@ fn a_stream_without_room_for_sizes_takes_records_all_the_same() {
     log.load(limits::STREAM_BYTES_SIZED);
     assert!(log.offer(77));
     assert_eq!((log.bytes(), log.machine.stream().sizes.of_records.pages.len()), (100, 0));
+}
+
+#[test]
+fn a_purge_takes_effect_at_once_and_drops_its_rows_a_few_at_a_time() {
+    let mut log = Log::bucket(3 * STEP + 1, |offset| offset);
+    assert_eq!(log.run(Command::Trim { before: 3 * STEP }), Ok(Reply::Changed(3 * STEP as u64)));
+    assert_eq!(log.indexed_rows(), 2 * STEP + 1);
+    let usage = log.machine.stream().usage(log.machine.extent());
+    assert_eq!((usage.view.length, usage.keys, usage.bytes), (1, Some(1), 23));
+    log.assert_restores();
+
+    let of_key = Some(KeyEnd { next: 0, checked: 0 });
+    let creation = Condition { key: Some(3 * STEP as u128 - 1), of_key, ..Condition::default() };
+    assert_eq!(log.add_if(creation), Ok(()), "the purged key has no record");
+    assert!(log.machine.stream().has_leftovers());
+
+    let log = log.upgraded();
+    assert_eq!((log.indexed_rows(), log.machine.stream().has_leftovers()), (2, false));
+    log.assert_restores();
+}
+
+#[test]
+fn a_rollup_of_many_records_drops_its_rows_a_few_at_a_time() {
+    for replaces in [Replaces::Key, Replaces::All] {
+        let mut log = Log::bucket(2 * STEP, |_| 7);
+        log.add_if(Condition { key: Some(7), replaces, ..Condition::default() }).unwrap();
+        assert_eq!((log.kept(), log.indexed_rows()), (vec![2 * STEP], STEP + 1));
+        log.assert_restores();
+    }
+}
+
+#[test]
+fn a_lower_limit_for_each_key_removes_a_few_records_at_a_time() {
+    let mut log = Log::bucket(2 * STEP, |offset| offset / 2);
+    let version = |log: &Log| log.machine.stream().usage(log.machine.extent()).version;
+    log.run(Command::Keep(Named(StreamLimits { version: 2, per_key: Some(1), ..BUCKET }))).unwrap();
+    assert_eq!((log.indexed_rows(), version(&log)), (2 * STEP - STEP / 2, 1));
+    log.assert_restores();
+
+    let log = log.upgraded();
+    assert_eq!((log.kept(), version(&log)), (Vec::from_iter((1..2 * STEP).step_by(2)), 2));
+    log.assert_restores();
 }

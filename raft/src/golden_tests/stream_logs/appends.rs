@@ -17,7 +17,7 @@ fn only_if(condition: Condition) -> MessageMeta {
     with_id(WantedId::NextIf(condition))
 }
 
-fn put(key: u128) -> MessageMeta {
+pub(super) fn put(key: u128) -> MessageMeta {
     roll_up(key, Replaces::Nothing)
 }
 

@@ -5,6 +5,7 @@ use model::named::Named;
 use model::record::{keyed_batch, sample_batch, sample_facts};
 use model::stream::{Change, Command, Leases, RetentionPolicy, Rules, StreamLimits};
 
+use super::appends::put;
 use super::cursors::open;
 use super::replay::Log;
 
@@ -67,4 +68,18 @@ pub(super) fn sizes(log: &mut Log<'_>) {
     log.produce(3);
     log.commands([Command::Remove(log.positions(&[1, 3, 7, 9]))]);
     append(log, &[100_800]);
+}
+
+pub(super) fn large_deletions(log: &mut Log<'_>) {
+    let bucket = StreamLimits { is_indexed: true, ..StreamLimits::default() };
+    log.commands([Command::Upgrade]);
+    log.set_limits(bucket);
+    for thousands in 0..8_u128 {
+        log.publish((0..1_000).map(|number| put(thousands * 500 + number / 2)));
+    }
+
+    log.commands([Command::Trim { before: 5_000 }]);
+    log.publish([put(2_499)]);
+    log.set_limits(StreamLimits { per_key: Some(1), ..bucket });
+    log.commands([Command::Upgrade]);
 }

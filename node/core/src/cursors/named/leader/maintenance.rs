@@ -144,7 +144,7 @@ impl Cursors {
     /// Returns when the next round is due if the log stays as it is; `None` if the log needs no maintenance.
     async fn maintenance_round(&self, handle: &Handle) -> Result<Option<Duration>> {
         self.give_rules(handle).await?;
-        self.upgrade(handle).await?;
+        self.give_entries(handle).await?;
         let limits = self.image().subject_stream(&handle.queue).map(|stream| stream.limits).unwrap_or_default();
         let mut leasing = handle.leasing();
         if leasing.is_empty() && limits.age_ms.is_none() {

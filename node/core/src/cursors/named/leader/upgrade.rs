@@ -19,8 +19,14 @@ impl Cursors {
         is_in_use == Ok(true) && self.lacks_upgrade(handle)
     }
 
-    pub(super) async fn upgrade(&self, handle: &Handle) -> Result<()> {
-        if self.awaits_upgrade(handle) {
+    /// Whether the log needs an entry that no client may send: for its upgrade, or for the rest of a large deletion.
+    pub(in crate::cursors) fn needs_entry(&self, handle: &Handle) -> bool {
+        self.awaits_upgrade(handle) || handle.machine(|machine| machine.stream().has_leftovers()) == Ok(true)
+    }
+
+    /// Any entry does a part of a large deletion, and the upgrade is the one that may be repeated.
+    pub(super) async fn give_entries(&self, handle: &Handle) -> Result<()> {
+        while self.needs_entry(handle) {
             handle.of_named.turns.run(Command::Upgrade).await?;
         }
         Ok(())
