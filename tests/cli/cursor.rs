@@ -1,6 +1,7 @@
 //! Named cursors on a running cluster: the commands, their figures in metrics and console, dead letters and retention.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use harness::{Options, http, redis};
 use serde_json::{Value, json};
@@ -173,5 +174,37 @@ fn retention_spares_what_is_pinned_and_counts_what_it_takes() {
     sh.out("flotilla cursor set pinned slow pins=; flotilla cursor set dying slow dead.letter.topic=");
     has(&sh, "pinned slow", &[("lost", 4)]);
     has(&sh, "dying slow", &[("lost", 4), ("dead_waiting", 0), ("dead_without_record", 1)]);
+    sh.cluster.stop();
+}
+
+#[test]
+fn what_retention_takes_behind_a_pinned_entry_leaves_the_length_and_is_lost() {
+    let (sh, port) = with_consumers();
+    redis::run(port, "XGROUP CREATE jobs pinning 0 MKSTREAM;XGROUP CREATE jobs late 0;XADD jobs * body pinned");
+    sh.out("flotilla cursor set jobs pinning pins=true; flotilla topic alter jobs --set retention.bytes=20000");
+    redis::run(port, "XREADGROUP GROUP pinning one STREAMS jobs >");
+    let length = || -> usize {
+        redis::run(port, "XLEN jobs").trim().trim_start_matches("(integer) ").parse().expect("a number")
+    };
+
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let adds = format!("XADD jobs * body {};", "x".repeat(1_000)).repeat(20);
+    let mut added = 1;
+    while length() == added {
+        assert!(Instant::now() < deadline, "XLEN counts all {added} entries");
+        redis::run(port, &format!("{adds}XREADGROUP GROUP pinning one NOACK STREAMS jobs >"));
+        added += 20;
+    }
+
+    // Further passes may run between the three looks.
+    loop {
+        let present = redis::run(port, "XRANGE jobs - +").matches("\"body\"").count();
+        let lost = parsed(&sh, "describe jobs late")["figures"]["lost"].as_u64();
+        if length() == present && lost == Some((added - present) as u64) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "of {added} entries, {present} are there and {lost:?} are lost");
+    }
+    has(&sh, "jobs pinning", &[("lost", 0), ("pending_without_record", 0)]);
     sh.cluster.stop();
 }

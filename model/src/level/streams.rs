@@ -24,7 +24,7 @@ impl Command {
             Self::Open { rules: Named(rules), .. } => rules.level(),
             Self::Change(_, change) => change.level(),
             Self::Keep(Named(limits)) => limits.level(),
-            Self::Upgrade => V5,
+            Self::Upgrade | Self::Evict(_) => V5,
         }
     }
 }

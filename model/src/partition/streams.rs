@@ -75,6 +75,11 @@ impl PartitionMachine {
                 self.stream.upgrade(extent);
                 0
             }
+            Command::Evict(ranges) => {
+                let evicted = self.stream.evict(&ranges, scene, rows)?;
+                self.raise_log_start(at, extent.start, out);
+                evicted
+            }
         };
         Ok(stream::Reply::Changed(changed))
     }

@@ -38,6 +38,8 @@ pub enum Command {
     Keep(Named<StreamLimits>),
     /// The log applies its further entries by the rules of storage level 5. A repetition changes nothing.
     Upgrade,
+    /// Retention is about to drop these records from behind one that a cursor pins.
+    Evict(Ranges),
 }
 
 /// A named cursor of a log. Numbers are reused; `generation` keeps a late command away from a successor.

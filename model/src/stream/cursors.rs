@@ -1,5 +1,5 @@
 //! The named cursors of one log: opens, changes and closes them, and keeps them within their common budget.
-//! Invariant: a command changes no message of another cursor, and no later cursor of the same number.
+//! Invariant: a cursor's command changes no message of another cursor, and no later cursor of the same number.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,6 +11,7 @@ use super::{
     Take,
 };
 use crate::apply::At;
+use crate::cursor::ackset::{AckSetRefusal, Ranges};
 use crate::limits;
 use crate::named::Named;
 use crate::planted::{self, Bug};
@@ -196,6 +197,43 @@ impl StreamState {
         self.cursors.insert(which.number, cursor);
         self.erase_settled(passed, &accepted, scene.extent);
         reply
+    }
+
+    /// Removes records that retention drops, and returns how many were present. The unread ones are lost.
+    pub(crate) fn evict(&mut self, ranges: &Ranges, scene: Scene, rows: &mut Vec<Row>) -> Result<u64, StreamRefusal> {
+        let Extent { start, next } = scene.extent;
+        let within = ranges.within(next).ok_or(AckSetRefusal::Ranges)?;
+        let within: Vec<(i64, i64)> = within.into_iter().map(|(from, to)| (from.max(start), to)).collect();
+        if self.is_full() && scene.room == 0 {
+            return Err(StreamRefusal::StreamFull);
+        }
+
+        let mut losses: Vec<(CursorRef, u64)> = Vec::new();
+        for (which, cursor) in self.cursors() {
+            let unread = within.iter().map(|(from, to)| cursor.unread_before(*to, self, Extent { start: *from, next }));
+            losses.push((which, if self.limits.can_lose() { unread.sum() } else { 0 }));
+        }
+        for (which, lost) in losses {
+            self.skip(which, ranges.clone(), lost, scene, rows);
+        }
+
+        let mut evicted = 0;
+        for (from, to) in within {
+            evicted += self.count(from, to);
+            self.erase(from, to);
+        }
+        Ok(evicted)
+    }
+
+    /// Makes a cursor pass over unread offsets, so that it does not count them as lost when the log start follows.
+    pub(super) fn skip(&mut self, which: CursorRef, ranges: Ranges, lost: u64, scene: Scene, rows: &mut Vec<Row>) {
+        let room = self.room(scene);
+        let Some(mut cursor) = self.cursors.remove(which) else { return };
+        let around = Around { at: scene.at, extent: scene.extent, stream: self, room };
+        let _or_with_its_next_take = cursor.change(Change::Skip(ranges), around);
+        cursor.progress.lost += lost;
+        cursor.take_rows(which.number, rows);
+        self.cursors.insert(which.number, cursor);
     }
 
     fn erase_settled(&mut self, passed: Vec<(i64, i64)>, accepted: &[i64], extent: Extent) {

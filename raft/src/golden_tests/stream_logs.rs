@@ -34,6 +34,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-idle-consumers", upgraded::idle_consumers),
     ("5/log-sizes", upgraded::sizes),
     ("5/log-large-deletions", upgraded::large_deletions),
+    ("5/log-eviction", upgraded::eviction),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -64,6 +65,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Open { .. },
             Command::Keep(_),
             Command::Upgrade,
+            Command::Evict(_),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),

@@ -81,6 +81,7 @@ fn commands() {
             Change: Command::Change(CursorRef { number: 2, generation: 70_000 }, Change::Close);
             Keep: keep(Discard::Old, RetentionPolicy::Limits), keep(Discard::New, RetentionPolicy::WorkQueue), keep(Discard::NewPerKey, RetentionPolicy::Interest);
             Upgrade: Command::Upgrade;
+            Evict: Command::Evict(Ranges::of([(5, 300)]));
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };

@@ -280,3 +280,21 @@ fn a_lower_limit_for_each_key_removes_a_few_records_at_a_time() {
     assert_eq!((log.kept(), version(&log)), (Vec::from_iter((1..2 * STEP).step_by(2)), 2));
     log.assert_restores();
 }
+
+#[test]
+fn what_retention_drops_behind_a_pin_leaves_the_length_and_is_lost_once() {
+    let mut log = Log::stream().upgraded();
+    log.append(10);
+    let [early, late] = ["early", "late"].map(|name| log.open(name, Rules::default()).unwrap());
+    log.take(early, "ann", 4).unwrap();
+
+    let evict = Command::Evict(Ranges::of([(1, 8)]));
+    assert_eq!([(); 2].map(|()| log.run(evict.clone())), [Ok(Reply::Changed(7)), Ok(Reply::Changed(0))]);
+    assert_eq!(log.kept(), [0, 8, 9]);
+    assert_eq!([early, late].map(|which| log.view(which).progress.lost), [4, 7]);
+    assert_eq!((log.view(early).pending_without_record, log.view(late).unread), (3, 3));
+    log.assert_restores();
+
+    log.run(Command::Trim { before: 9 }).unwrap();
+    assert_eq!([early, late].map(|which| log.view(which).progress.lost), [5, 9]);
+}

@@ -1,6 +1,7 @@
 //! The golden logs about the rules that a log has from its upgrade on (ADR 027).
 
 use model::command::Payload;
+use model::cursor::ackset::Ranges;
 use model::named::Named;
 use model::record::{keyed_batch, sample_batch, sample_facts};
 use model::stream::{Change, Command, Leases, RetentionPolicy, Rules, StreamLimits};
@@ -82,4 +83,15 @@ pub(super) fn large_deletions(log: &mut Log<'_>) {
     log.publish([put(2_499)]);
     log.set_limits(StreamLimits { per_key: Some(1), ..bucket });
     log.commands([Command::Upgrade]);
+}
+
+pub(super) fn eviction(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade, Command::Begin]);
+    log.produce(10);
+    let [early, _] = ["early", "late"].map(|name| log.open(name, Rules::default()));
+    log.take(early, "ann", &[0, 1, 2, 3]);
+    log.commands([Command::Remove(log.positions(&[6]))]);
+
+    let dropped = [Ranges::of([(1, 3), (5, 8)]), Ranges::of([(0, 8)]), Ranges::of([(9, 11)])];
+    log.commands(dropped.map(Command::Evict));
 }

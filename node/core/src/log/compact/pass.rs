@@ -4,10 +4,13 @@
 //! batches, `storage.compaction_bytes_per_second`.
 use std::time::Duration;
 
+use model::command::{Payload, Tag};
 use model::compaction::{Rules, Work};
+use model::cursor::ackset::{OffsetSet, Ranges};
 use model::machine::Reply;
 use model::partition::{MovedBatch, Relocation};
 use model::record::{LiveBatch, NO_HORIZON};
+use model::stream;
 use tokio::time::{sleep, timeout};
 use wire::kafka::{Batch, batch::Record};
 
@@ -255,6 +258,7 @@ impl<'a> Pass<'a> {
             let bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
             let from = chunk.batches.first().map_or(chunk.from, |first| chunk.from.min(first.base_offset));
             let moves = Relocation { after, from, to: chunk.to, batches };
+            self.evict(chunk.from, chunk.to, now_ms).await?;
             self.propose(moves, bytes, now_ms).await?;
             after += 1;
             moved += bytes as u64;
@@ -265,16 +269,39 @@ impl<'a> Pass<'a> {
         Ok(Outcome::Finished { moved, read })
     }
 
-    async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), Abandoned> {
-        let permit = self.log.budget.take(bytes).await;
-        let proposed = timeout(DEADLINE, self.local.raft().propose(vec![moves.payload(now_ms)])).await;
-        drop(permit);
+    /// Tells an upgraded log which records of `from..to` retention drops, since a relocation shows only whole batches
+    /// and no cause. A log that is too full to note them must free its disk all the same.
+    async fn evict(&self, from: i64, to: i64, now_ms: i64) -> Result<(), Abandoned> {
+        let is_upgraded = self.local.raft().partition(|machine| machine.stream().is_upgraded()) == Some(true);
+        if !is_upgraded || !matches!(self.task, Task::Needed) {
+            return Ok(());
+        }
 
-        let outcome = proposed.unwrap_or_default().into_iter().next().ok_or(Abandoned::Undecided)?;
-        match outcome?.reply {
+        let mut needed = OffsetSet::default();
+        for (first, end) in &self.needed {
+            needed.insert(*first, *end);
+        }
+        let dropped = Ranges::of(needed.gaps(from, to));
+        if dropped == Ranges::default() {
+            return Ok(());
+        }
+
+        let body = storage::codec::encode(&stream::Batch(vec![stream::Command::Evict(dropped)]));
+        self.commit(Payload::command(Tag::StreamBatch, now_ms, body)).await.map(drop)
+    }
+
+    async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), Abandoned> {
+        let _permit = self.log.budget.take(bytes).await;
+        match self.commit(moves.payload(now_ms)).await? {
             Reply::Relocated(true) => Ok(()),
             other => Err(Abandoned::Refused(Box::new(other))),
         }
+    }
+
+    async fn commit(&self, payload: Payload) -> Result<Reply, Abandoned> {
+        let proposed = timeout(DEADLINE, self.local.raft().propose(vec![payload])).await;
+        let outcome = proposed.unwrap_or_default().into_iter().next().ok_or(Abandoned::Undecided)?;
+        Ok(outcome?.reply)
     }
 
     /// Whole batches from `at` on, up to the end of the pass.

@@ -67,7 +67,8 @@ impl Windows {
             | Command::Trim { .. }
             | Command::Open { .. }
             | Command::Keep(_)
-            | Command::Upgrade => {}
+            | Command::Upgrade
+            | Command::Evict(_) => {}
         }
     }
 
