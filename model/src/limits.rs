@@ -165,6 +165,8 @@ pub const STREAM_BYTES_SPARE: usize = 4 * 1024 * 1024;
 pub const STREAM_BYTES_SIZED: usize = STREAM_BYTES_MAX / 2;
 /// The newest records whose keys a stream without an index knows, if their writers expect something of those keys.
 pub const KEYS_EXPECTED_MAX: usize = 64 * 1024;
+/// Bytes of a key that is a subject: a line of NATS' protocol.
+pub const SUBJECT_BYTES_MAX: usize = 4_096;
 /// Words of a subject.
 pub const SUBJECT_WORDS_MAX: usize = 64;
 /// Records of one publish that carry per-message metadata: as many as fit into an entry of usual batches.

@@ -1,7 +1,7 @@
 //! What a log holds for its readers and named cursors (ADR 022): the ids of its records, the records that are removed,
 //! the rules by which it keeps them (ADR 024), and the cursors. Replicated, from storage level 4 on.
 //! `partition/streams` applies it together with the log's start.
-//! Invariants: ids grow with offsets; an append writes no row for a named cursor, and no cursor refuses one.
+//! Invariants: ids grow with offsets; no cursor refuses an append, and only in `interest` does one change a cursor.
 
 mod claim;
 mod command;
@@ -12,6 +12,7 @@ mod cursors;
 mod id;
 mod ids;
 mod index;
+mod interest;
 mod key;
 mod leases;
 mod leasing;
@@ -38,6 +39,7 @@ pub(crate) use cursors::Scene;
 pub use id::{Extent, Head, Id, IdRefusal, Position, TrimStrategy, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
+pub(crate) use interest::Audience;
 pub use key::{Key, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
 pub use owners::{Consumer, Owner};

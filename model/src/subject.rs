@@ -1,6 +1,7 @@
 //! Subjects: words between dots. In a pattern, the word `*` stands for one word, and a last word `>` for one or more.
+//! Apply reads and matches subjects, so these results never change.
 
-use crate::limits::SUBJECT_WORDS_MAX;
+use crate::limits::{SUBJECT_BYTES_MAX, SUBJECT_WORDS_MAX};
 
 pub const ONE: &str = "*";
 pub const REST: &str = ">";
@@ -17,6 +18,11 @@ pub fn is_valid(text: &str) -> bool {
         words += 1;
     }
     words <= SUBJECT_WORDS_MAX
+}
+
+/// The subject that a record's key or routing key stands for, if any.
+pub fn of_key(key: &[u8]) -> Option<&str> {
+    str::from_utf8(key).ok().filter(|text| text.len() <= SUBJECT_BYTES_MAX && is_valid(text))
 }
 
 pub fn has_wildcard(pattern: &str) -> bool {

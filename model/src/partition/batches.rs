@@ -1,19 +1,19 @@
 //! Applies an append entry. Each batch is judged new, duplicate or refused; only a new batch gets offsets.
 //! Invariant: every other batch is recorded as dead, so that readers skip it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DeadBatch, DeadReason, NO_TIMESTAMP, Out, PartitionMachine, Reply, Sparse, State, Write};
 use crate::append::{AppendError, AppendReply};
 use crate::apply::At;
 use crate::command::{Header, Payload};
 use crate::cursor::MessageMeta;
-use crate::cursor::ackset::Fact;
+use crate::cursor::ackset::{Fact, Ranges};
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
-use crate::stream::{Block, IdRefusal, Position, Run, UnmetCondition, WantedId};
+use crate::stream::{Audience, Block, CursorRef, IdRefusal, Position, Run, Scene, UnmetCondition, WantedId};
 use crate::{check, limits};
 
 enum Judgement {
@@ -34,6 +34,8 @@ struct Appending {
     facts: Vec<Fact>,
     /// Offset ranges of the messages that overflow their queue.
     surplus: Vec<(i64, i64)>,
+    /// Offset ranges of the records that the filter of a named cursor does not pass.
+    skipped: BTreeMap<CursorRef, Vec<(i64, i64)>>,
 }
 
 impl PartitionMachine {
@@ -44,10 +46,10 @@ impl PartitionMachine {
         let mut replies = Vec::with_capacity(appended.batches.len());
         for (ordinal, batch) in appended.batches.iter().enumerate() {
             let meta = metas.next_if(|meta| meta.ordinal as usize == ordinal);
-            let reply = match self.judge(at, batch, meta, &entry) {
+            let audience = self.stream.audience(batch);
+            let reply = match self.judge(at, batch, meta, &audience, &entry) {
                 Ok(Judgement::New(facts, ids)) => {
-                    let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
-                    self.stream.note(batch, Block::of_batch(batch, facts.record_count), &condition, self.extent());
+                    self.note_in_stream(batch, &facts, meta, audience, &mut entry);
                     self.stream.append(ids, &facts);
                     self.accept(at, &facts, meta, &mut entry, out);
                     self.identify(ids.first, meta)
@@ -87,6 +89,7 @@ impl PartitionMachine {
         at: At,
         batch: &[u8],
         meta: Option<&MessageMeta>,
+        audience: &Audience,
         entry: &Appending,
     ) -> Result<Judgement, AppendError> {
         let facts = BatchFacts::read(batch).inspect_err(|_| invariants::count(InvariantId::DeadEntry))?;
@@ -111,16 +114,24 @@ impl PartitionMachine {
         if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
             return Err(IdRefusal::StreamFull.into());
         }
-        Ok(Judgement::New(facts, self.judge_by_stream(batch, &facts, meta)?))
+        Ok(Judgement::New(facts, self.judge_by_stream(batch, &facts, meta, audience)?))
     }
 
     /// Checks a new batch against the stream's rules and bounds, and chooses its ids.
-    fn judge_by_stream(&self, batch: &[u8], facts: &BatchFacts, meta: Option<&MessageMeta>) -> Result<Run, IdRefusal> {
+    fn judge_by_stream(
+        &self,
+        batch: &[u8],
+        facts: &BatchFacts,
+        meta: Option<&MessageMeta>,
+        audience: &Audience,
+    ) -> Result<Run, IdRefusal> {
         let block = Block::of_batch(batch, facts.record_count);
         let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
         let wanted = meta.and_then(|meta| meta.id).unwrap_or(WantedId::Next);
         let deletes = || self.stream.deletes(block, wanted, self.extent());
+        self.stream.check_condition(&condition, self.extent())?;
         match self.stream.admit(block, &condition, self.extent()) {
+            Err(_) if self.has_spare() && *audience == Audience::Nobody => {}
             Err(UnmetCondition::KeysMax) if self.has_spare() && deletes() => {}
             admitted => admitted?,
         }
@@ -133,6 +144,34 @@ impl PartitionMachine {
             }
         }
         Ok(ids)
+    }
+
+    /// Counts a new batch against the stream's limits unless nobody wants it, and collects the cursors that skip it.
+    fn note_in_stream(
+        &mut self,
+        batch: &[u8],
+        facts: &BatchFacts,
+        meta: Option<&MessageMeta>,
+        audience: Audience,
+        entry: &mut Appending,
+    ) {
+        let extent = self.extent();
+        let end = extent.next + i64::from(facts.record_count);
+        if audience == Audience::Nobody {
+            self.stream.note_unwanted(extent.next);
+        } else {
+            let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
+            self.stream.note(batch, Block::of_batch(batch, facts.record_count), &condition, extent);
+        }
+
+        let skipping = match audience {
+            Audience::Unknown => return self.stream.note_unfiltered(end),
+            Audience::AllBut(skipping) => skipping,
+            Audience::Nobody => self.stream.cursors().map(|(which, _)| which).collect(),
+        };
+        for which in skipping {
+            entry.skipped.entry(which).or_default().push((extent.next, end));
+        }
     }
 
     /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must
@@ -190,6 +229,13 @@ impl PartitionMachine {
         if self.state.next_offset > entry.base_offset {
             self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
             self.cursors.reject_surplus(at, entry.surplus, out);
+
+            let mut rows = Vec::new();
+            for (which, ranges) in entry.skipped {
+                let scene = Scene { at, extent: self.extent(), room: self.room() };
+                self.stream.skip(which, Ranges::of(ranges), 0, scene, &mut rows);
+            }
+            out.writes.extend(rows.into_iter().map(Write::Stream));
             self.trim_to_rules(at, out);
         }
     }

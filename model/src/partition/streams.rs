@@ -7,7 +7,7 @@ use crate::command::Payload;
 use crate::cursor::ackset;
 use crate::limits;
 use crate::named::Named;
-use crate::stream::{self, Batch, Command, Identity, Row, Scene, StreamRefusal, StreamState};
+use crate::stream::{self, Batch, Change, Command, Identity, Row, Scene, StreamRefusal, StreamState};
 
 impl PartitionMachine {
     pub fn stream(&self) -> &StreamState {
@@ -35,6 +35,10 @@ impl PartitionMachine {
         self.stream.make_room(&command, room, rows);
 
         let extent = self.extent();
+        if matches!(command, Command::Open { .. } | Command::Change(_, Change::Configure(_) | Change::Seek(_))) {
+            self.stream.note_unfiltered(extent.next);
+        }
+
         let scene = Scene { at, extent, room: self.room() };
         let changed = match command {
             Command::Begin => {

@@ -226,7 +226,7 @@ impl StreamState {
     }
 
     /// Makes a cursor pass over unread offsets, so that it does not count them as lost when the log start follows.
-    pub(super) fn skip(&mut self, which: CursorRef, ranges: Ranges, lost: u64, scene: Scene, rows: &mut Vec<Row>) {
+    pub(crate) fn skip(&mut self, which: CursorRef, ranges: Ranges, lost: u64, scene: Scene, rows: &mut Vec<Row>) {
         let room = self.room(scene);
         let Some(mut cursor) = self.cursors.remove(which) else { return };
         let around = Around { at: scene.at, extent: scene.extent, stream: self, room };

@@ -20,6 +20,17 @@ pub(super) fn split(batch: &[u8]) -> Option<Vec<&[u8]>> {
     Some(records).filter(|_| rest.is_empty())
 }
 
+/// The key of a batch's only record.
+pub(super) fn only_key(batch: &[u8]) -> Option<&[u8]> {
+    let [mut record] = <[&[u8]; 1]>::try_from(split(batch)?).ok()?;
+    let _length = varint(&mut record)?;
+    let _attributes = record.try_get_u8().ok()?;
+    let _timestamp_delta = varint(&mut record)?;
+    let _offset_delta = varint(&mut record)?;
+    let key_bytes = usize::try_from(varint(&mut record)?).ok()?;
+    record.get(..key_bytes)
+}
+
 /// A number in Kafka's zigzag encoding.
 fn varint(bytes: &mut &[u8]) -> Option<i64> {
     let mut zigzag = 0_u64;

@@ -74,8 +74,12 @@ impl StreamState {
             return;
         }
         self.begin(extent);
+        let was_filtered = self.filters_at_append();
         let before = std::mem::replace(&mut self.limits, limits);
         self.touched.insert(Key::Keeping);
+        if !was_filtered {
+            self.note_unfiltered(extent.next);
+        }
 
         if let Some(max) = limits.per_key.filter(|_| limits.per_key != before.per_key) {
             self.erase_surplus(max, extent);
@@ -96,17 +100,20 @@ impl StreamState {
         }
     }
 
-    /// Checks a batch against the rules and against its writer's condition.
-    pub(crate) fn admit(&self, batch: Block, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
-        let StreamLimits { messages, bytes, discard, is_indexed, is_sealed, .. } = self.limits;
-        if is_sealed {
+    /// Checks that the stream takes a record with this condition, and that the condition holds.
+    pub(crate) fn check_condition(&self, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
+        if self.limits.is_sealed {
             return Err(UnmetCondition::Sealed);
         }
-        if is_indexed && condition.key.is_none() {
+        if self.limits.is_indexed && condition.key.is_none() {
             return Err(UnmetCondition::NeedsKey);
         }
-        self.check_expected(condition, extent)?;
+        self.check_expected(condition, extent)
+    }
 
+    /// Checks a batch against the limits.
+    pub(crate) fn admit(&self, batch: Block, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
+        let StreamLimits { messages, bytes, discard, .. } = self.limits;
         let replaced = self.replaced(condition);
         if discard == Discard::NewPerKey && condition.replaces == Replaces::Nothing && !replaced.is_empty() {
             return Err(UnmetCondition::PerKeyMax);
@@ -205,16 +212,22 @@ impl StreamState {
 
     /// Where the log must start for the rules to hold.
     pub(crate) fn kept_from(&self, extent: Extent) -> i64 {
-        let StreamLimits { messages, bytes, discard, retention, .. } = self.limits;
-        if retention == RetentionPolicy::Interest && self.cursor_count() == 0 {
+        if self.limits.retention == RetentionPolicy::Interest && self.cursor_count() == 0 {
             return extent.next;
         }
+        if self.awaits_filters(extent) { extent.start } else { self.within_limits_from(extent.next, extent) }
+    }
+
+    /// Where the log must start for its records below `end` to keep the limits.
+    pub(super) fn within_limits_from(&self, end: i64, extent: Extent) -> i64 {
+        let StreamLimits { messages, bytes, discard, .. } = self.limits;
         // The surplus of keys goes first, and may leave room for the oldest records.
         if discard != Discard::Old || self.has_surplus() {
             return extent.start;
         }
-        let by_count = messages.map_or(extent.start, |max| self.back_from(extent.next, max, extent));
-        bytes.map_or(extent.start, |max| self.fitting_from(max, extent)).max(by_count)
+        let by_count = messages.map_or(extent.start, |max| self.back_from(end, max, extent));
+        let later = || self.record_sizes(end, extent.next).map(|(_, bytes)| bytes).sum::<u64>();
+        bytes.map_or(extent.start, |max| self.fitting_from(max.saturating_add(later()), extent)).max(by_count)
     }
 
     fn indexed_from(&self, extent: Extent) -> i64 {

@@ -17,6 +17,9 @@ pub struct Upgraded {
     /// From this offset on, a key may have more records than a new limit allows.
     #[serde(default, skip_serializing_if = "is_default")]
     pub surplus_from: Option<i64>,
+    /// Below this offset, an interest stream may hold records that a cursor's filter has not seen.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unfiltered_below: i64,
 }
 
 impl StreamState {

@@ -35,6 +35,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-sizes", upgraded::sizes),
     ("5/log-large-deletions", upgraded::large_deletions),
     ("5/log-eviction", upgraded::eviction),
+    ("5/log-interest", upgraded::interest),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.

@@ -144,6 +144,7 @@ fn values() {
     check("4/stream-values", |golden| {
         let identity = Identity { name: name(), generation: 70_000, token: TOKEN, rules: rules(OrderedBy::Key) };
         let owner = Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 };
+        let upgraded = Upgraded { from: 300, stale_below: 301, surplus_from: Some(302), unfiltered_below: 303 };
         variants!(golden, Value {
             Head: Value::Head(HEAD);
             Run: Value::Run(Run { first: AT, is_stamped: true });
@@ -161,7 +162,7 @@ fn values() {
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
             Upgraded: Value::Upgraded(Named(Upgraded { from: 300, ..Upgraded::default() })),
-                Value::Upgraded(Named(Upgraded { from: 300, stale_below: 301, surplus_from: Some(302) }));
+                Value::Upgraded(Named(upgraded));
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
         });
     });

@@ -350,6 +350,21 @@ async def created_together() -> int:
     return 2
 
 
+async def unwanted_records() -> int:
+    """An interest stream's limit waits for the filters, also for the records of a Kafka producer."""
+    js = await jetstream(0)
+    name = unique("unwanted")
+    await js.add_stream(name=name, subjects=[f"{name}.*"], retention="interest", max_msgs=3)
+    worker = await js.pull_subscribe(f"{name}.order", "orders", name)
+    producer = Producer(KAFKA)
+    for last in ["order"] * 4 + ["click"] * 50:
+        producer.produce(name, last, f"{name}.{last}")
+    expect("unsent by Kafka", producer.flush(PATIENCE_S), 0)
+    eventually("entries", lambda: REDIS.xlen(name), 3, PATIENCE_S)
+    expect("the oldest", (await worker.fetch(1, PATIENCE_S))[0].metadata.sequence.stream, 2)
+    return 3
+
+
 async def drained_node() -> int:
     """The clients of a drained node are told, and go on at another, also if they try the drained one first."""
     name, is_told = unique("lame"), asyncio.Event()
@@ -373,4 +388,5 @@ async def drained_node() -> int:
 if __name__ == "__main__":
     bad_input = (refused_fields, odd_requests, borrowed_voices, broken_frames, slow_subscriber)
     consumers = (cursor, heartbeats, wider_filter, purged_while_pending, age_spares_pins, created_together)
-    run("nats-doors", four_protocols, bound_queue, routed_subjects, foreign_logs, *consumers, *bad_input, drained_node)
+    doors = (four_protocols, bound_queue, routed_subjects, foreign_logs, unwanted_records)
+    run("nats-doors", *doors, *consumers, *bad_input, drained_node)

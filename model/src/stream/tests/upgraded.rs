@@ -34,6 +34,18 @@ impl Log {
         self.rows.values().filter(|row| matches!(row, Write::Stream(Row { key: Key::Indexed(_), .. }))).count() as i64
     }
 
+    /// An interest stream that keeps three messages.
+    fn of_interest(discard: Discard) -> Self {
+        let retention = RetentionPolicy::Interest;
+        Log::with(StreamLimits { messages: Some(3), discard, retention, ..StreamLimits::default() }).upgraded()
+    }
+
+    /// Returns whether the stream has taken the message.
+    fn publish(&mut self, subject: &str) -> bool {
+        let batch = keyed_batch(&[subject], self.now);
+        matches!(self.append_batch(batch, MessageMeta::default()), AppendReply::Ok { .. })
+    }
+
     /// Makes the stream's state take a little more than `bytes` more, by removed offsets that the log never reaches.
     fn load(&mut self, bytes: usize) {
         let value = Some(Value::Chunk(ackset::Chunk::Bits(vec![0x5555_5555_5555_5555; 1_024])));
@@ -297,4 +309,52 @@ fn what_retention_drops_behind_a_pin_leaves_the_length_and_is_lost_once() {
 
     log.run(Command::Trim { before: 9 }).unwrap();
     assert_eq!([early, late].map(|which| log.view(which).progress.lost), [5, 9]);
+}
+
+#[test]
+fn unwanted_messages_push_out_no_wanted_one_and_are_not_lost() {
+    let mut log = Log::of_interest(Discard::Old);
+    let orders = log.open("orders", filtered(&["order.*"])).unwrap();
+    assert!(["click", "order.1", "click", "click", "click", "order.2"].iter().all(|subject| log.publish(subject)));
+    assert_eq!((log.kept(), log.view(orders).progress.lost), (vec![1, 5], 0));
+    log.assert_restores();
+
+    assert!(log.publish("order.3") && log.publish("order.4"));
+    assert_eq!((log.kept(), log.view(orders).progress.lost), (vec![5, 6, 7], 1));
+}
+
+#[test]
+fn unwanted_messages_are_not_refused_and_make_no_other_be() {
+    let mut log = Log::of_interest(Discard::New);
+    log.open("orders", filtered(&["order"])).unwrap();
+    let subjects = ["order", "click", "click", "click", "order", "order", "click", "order"];
+    assert_eq!(subjects.map(|subject| log.publish(subject)), [true, true, true, true, true, true, true, false]);
+    assert_eq!(log.kept(), [0, 4, 5]);
+}
+
+#[test]
+fn a_message_stops_counting_once_the_cursors_that_want_it_have_acknowledged_it() {
+    let mut log = Log::of_interest(Discard::Old);
+    let [_, clicks] = ["order", "click"].map(|subject| log.open(subject, filtered(&[subject])).unwrap());
+    assert!(log.publish("order"));
+    for offset in 1..9 {
+        assert!(log.publish("click"));
+        assert_eq!(log.take(clicks, "ann", 1), Ok(1));
+        assert_eq!(log.change(clicks, Change::Accept(vec![log.position(offset).id])), Ok(1));
+    }
+    assert_eq!(log.kept(), [0]);
+}
+
+#[test]
+fn records_without_a_subject_count_only_behind_the_filters_of_the_leader() {
+    let mut log = Log::of_interest(Discard::Old);
+    let orders = log.open("orders", filtered(&["order"])).unwrap();
+    let owed = |log: &Log, end| log.machine.stream().owed_trim(end, log.machine.extent());
+    assert!(log.publish("order"));
+    log.append(9);
+    assert_eq!((log.kept().len(), owed(&log, 1)), (10, None));
+    log.assert_restores();
+
+    log.change(orders, Change::Skip(Ranges::of([(1, 7)]))).unwrap();
+    assert_eq!((log.kept(), owed(&log, 9), owed(&log, 10)), (vec![0, 7, 8, 9], None, Some(7)));
 }

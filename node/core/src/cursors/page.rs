@@ -18,8 +18,7 @@ use crate::router::LocalPartition;
 /// The records of one page, and the bytes of its batches unless the first is larger.
 pub(super) const PAGE_MAX: usize = 4_096;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
-/// A longer key is no subject, since it would not fit into a line of the protocol.
-const SUBJECT_BYTES_MAX: usize = wire::nats::LINE_BYTES_MAX;
+const _: () = assert!(model::limits::SUBJECT_BYTES_MAX <= wire::nats::LINE_BYTES_MAX);
 
 #[derive(Clone, Debug)]
 pub struct StreamEntry {
@@ -52,14 +51,11 @@ pub(super) struct Fetched {
 impl StreamEntry {
     /// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
     pub fn subject(&self, stream: &str) -> Cow<'_, str> {
-        fn valid(bytes: &[u8]) -> Option<&str> {
-            str::from_utf8(bytes).ok().filter(|text| text.len() <= SUBJECT_BYTES_MAX && subject::is_valid(text))
-        }
-        if let Some(key) = self.record.key.as_deref().and_then(valid) {
+        if let Some(key) = self.record.key.as_deref().and_then(subject::of_key) {
             return key.into();
         }
         let routing_key = self.record.headers.clone().find(|header| header.key == ROUTING_KEY);
-        let routing_key = routing_key.and_then(|header| Some(valid(&header.value?)?.to_owned()));
+        let routing_key = routing_key.and_then(|header| Some(subject::of_key(&header.value?)?.to_owned()));
         routing_key.unwrap_or_else(|| format!("{stream}.kafka")).into()
     }
 }

@@ -4,7 +4,7 @@ use model::command::Payload;
 use model::cursor::ackset::Ranges;
 use model::named::Named;
 use model::record::{keyed_batch, sample_batch, sample_facts};
-use model::stream::{Change, Command, Leases, RetentionPolicy, Rules, StreamLimits};
+use model::stream::{Change, Command, Discard, Leases, RetentionPolicy, Rules, StreamLimits};
 
 use super::appends::put;
 use super::cursors::open;
@@ -94,4 +94,23 @@ pub(super) fn eviction(log: &mut Log<'_>) {
 
     let dropped = [Ranges::of([(1, 3), (5, 8)]), Ranges::of([(0, 8)]), Ranges::of([(9, 11)])];
     log.commands(dropped.map(Command::Evict));
+}
+
+pub(super) fn interest(log: &mut Log<'_>) {
+    let publish = |log: &mut Log<'_>, subjects: &[&str]| {
+        let batches = subjects.iter().map(|subject| keyed_batch(&[*subject], log.now_ms)).collect();
+        log.apply(Payload::append(log.now_ms, batches));
+    };
+    let limits = StreamLimits { messages: Some(2), retention: RetentionPolicy::Interest, ..StreamLimits::default() };
+    log.commands([Command::Upgrade]);
+    log.set_limits(limits);
+    log.commands([open("orders", 1, filtered(&["order.*"], None)), open("mails", 1, filtered(&["mail"], None))]);
+    publish(log, &["click", "order.1", "click", "mail", "click"]);
+    publish(log, &["order.2"]);
+
+    log.set_limits(StreamLimits { discard: Discard::New, ..limits });
+    publish(log, &["click", "order.3"]);
+    log.set_limits(limits);
+    publish(log, &["no subject"]);
+    log.produce(2);
 }

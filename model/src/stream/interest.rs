@@ -1,0 +1,63 @@
+//! Keeps the messages that no cursor wants from counting against the limits of an upgraded interest stream.
+//! Apply filters a record whose subject it can read. While it holds others, only the leader trims, behind its filters.
+//! Invariant: no record is pushed out for one that a filter has yet to see.
+
+use super::{CursorRef, Extent, RetentionPolicy, StreamState, records};
+use crate::subject;
+
+/// Which cursors want a new batch.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// The leader's filters will tell.
+    Unknown,
+    AllBut(Vec<CursorRef>),
+    Nobody,
+}
+
+impl StreamState {
+    pub(super) fn filters_at_append(&self) -> bool {
+        let has_limit = self.limits.messages.or(self.limits.bytes).is_some();
+        self.is_upgraded() && self.limits.retention == RetentionPolicy::Interest && has_limit
+    }
+
+    pub(crate) fn audience(&self, batch: &[u8]) -> Audience {
+        if !self.filters_at_append() {
+            return Audience::Unknown;
+        }
+        let Some(of_record) = records::only_key(batch).and_then(subject::of_key) else { return Audience::Unknown };
+
+        let mut passing_over = Vec::new();
+        for (which, cursor) in self.cursors() {
+            let filter = cursor.filter();
+            if !filter.is_empty() && !filter.iter().any(|pattern| subject::matches(pattern, of_record)) {
+                passing_over.push(which);
+            }
+        }
+        if passing_over.len() == self.cursor_count() { Audience::Nobody } else { Audience::AllBut(passing_over) }
+    }
+
+    /// Notes that the record which is about to get this offset is removed at once.
+    pub(crate) fn note_unwanted(&mut self, offset: i64) {
+        self.gone.insert(offset, offset + 1);
+    }
+
+    /// Notes that a cursor may have unread records below `next` that its filter has not seen.
+    pub(crate) fn note_unfiltered(&mut self, next: i64) {
+        if self.filters_at_append() {
+            self.change_upgraded(|upgraded| upgraded.unfiltered_below = next);
+        }
+    }
+
+    /// Whether the limits wait for the leader's filters.
+    pub(super) fn awaits_filters(&self, extent: Extent) -> bool {
+        self.filters_at_append()
+            && self.upgraded.is_some_and(|upgraded| upgraded.unfiltered_below > extent.start)
+            && self.cursors.open.values().any(|cursor| !cursor.filter().is_empty())
+    }
+
+    /// The trim that the leader owes once all filters have seen the records below `end`.
+    pub fn owed_trim(&self, end: i64, extent: Extent) -> Option<i64> {
+        let before = self.awaits_filters(extent).then(|| self.within_limits_from(end.max(extent.start), extent));
+        before.filter(|before| *before > extent.start)
+    }
+}
