@@ -15,12 +15,12 @@ pub(in crate::cursors) struct LeaderCache {
     pub(super) ends: BTreeMap<Id, i64>,
     /// The cursors whose last take was refused for want of room, each with its number of pending messages then.
     pub(in crate::cursors) full: BTreeMap<CursorRef, usize>,
-    /// When consumers last asked and got nothing, which is not written; by their cursor's generation and their name.
-    pub(super) seen_ms: BTreeMap<(u64, String), i64>,
-    /// Until when each cursor that can expire is in use, by its generation.
-    pub(super) used: BTreeMap<u64, Instant>,
-    /// The offset below which all unread messages pass a cursor's filter, by its generation.
-    pub(super) filtered: BTreeMap<u64, i64>,
+    /// When consumers last asked and got nothing, which is not written; by their cursor and their name.
+    pub(super) seen_ms: BTreeMap<(CursorRef, String), i64>,
+    /// Until when each cursor that can expire is in use.
+    pub(super) used: BTreeMap<CursorRef, Instant>,
+    /// The offset below which all unread messages pass a cursor's filter.
+    pub(super) filtered: BTreeMap<CursorRef, i64>,
 }
 
 impl LeaderCache {

@@ -32,19 +32,19 @@ impl Handle {
 
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
         self.of_named.cache().bound_seen();
-        self.of_named.cache().seen_ms.insert((which.generation, consumer), now_ms);
+        self.of_named.cache().seen_ms.insert((which, consumer), now_ms);
     }
 
     pub(super) async fn close(&self, which: CursorRef) -> Result<Outcome> {
         let closed = self.change(Command::Change(which, Change::Close)).await;
-        self.of_named.cache().seen_ms.retain(|(generation, _), _| *generation != which.generation);
+        self.of_named.cache().seen_ms.retain(|(of, _), _| *of != which);
         closed
     }
 
     /// For a change that may make messages unread which the cursor's filter has not seen.
     async fn start_anew(&self, which: CursorRef, change: Change) -> Result<Outcome> {
         let changed = self.change(Command::Change(which, change)).await;
-        self.of_named.cache().filtered.remove(&which.generation);
+        self.of_named.cache().filtered.remove(&which);
         changed
     }
 
@@ -58,7 +58,7 @@ impl Handle {
         })?;
         let cache = self.of_named.cache();
         for consumer in &mut page {
-            let asked = cache.seen_ms.get(&(which.generation, consumer.name.clone()));
+            let asked = cache.seen_ms.get(&(which, consumer.name.clone()));
             consumer.seen_ms = consumer.seen_ms.max(asked.copied().unwrap_or(i64::MIN));
         }
         Ok(page)
@@ -116,7 +116,7 @@ impl Cursors {
             // Until the commit, an empty take notes its consumer again.
             CursorCall::RemoveConsumer(consumer) => {
                 let removed = change(Change::RemoveConsumer(consumer.clone())).await;
-                handle.of_named.cache().seen_ms.remove(&(which.generation, consumer));
+                handle.of_named.cache().seen_ms.remove(&(which, consumer));
                 removed?
             }
             CursorCall::Close { generation } => handle.close(CursorRef { generation, ..which }).await?,

@@ -26,11 +26,11 @@ impl Handle {
     pub(super) fn note_use(&self, cursor: &str, more: Duration) {
         let expiring = self.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(cursor)?;
-            cursor.leases()?.expires_ms.map(|_| which.generation)
+            cursor.leases()?.expires_ms.map(|_| which)
         });
-        if let Ok(Some(generation)) = expiring {
+        if let Ok(Some(which)) = expiring {
             let until = Instant::now() + more;
-            self.of_named.cache().used.entry(generation).and_modify(|used| *used = until.max(*used)).or_insert(until);
+            self.of_named.cache().used.entry(which).and_modify(|used| *used = until.max(*used)).or_insert(until);
         }
     }
 
@@ -111,7 +111,7 @@ impl Cursors {
         }
 
         loop {
-            let filtered = handle.of_named.cache().filtered.get(&which.generation).copied().unwrap_or(0);
+            let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
             let (offsets, ranges) = handle.named(which, |cursor, machine| {
                 let is_enough = cursor.unread_before(filtered, machine.stream(), machine.extent()) > wanted;
                 let within = Extent { start: filtered.max(machine.log_start()), next: end };
@@ -133,7 +133,7 @@ impl Cursors {
             if skipped != Ranges::default() {
                 handle.of_named.turns.run(Command::Change(which, Change::Skip(skipped))).await?;
             }
-            handle.of_named.cache().filtered.insert(which.generation, upto);
+            handle.of_named.cache().filtered.insert(which, upto);
             tokio::task::yield_now().await;
         }
     }
@@ -144,7 +144,7 @@ impl Cursors {
         // A cursor that is too full to skip must still be seen, and closed.
         let filtered = self.apply_filter(handle, which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
         let end = filtered.or_else(|error| {
-            let filtered = handle.of_named.cache().filtered.get(&which.generation).copied().unwrap_or(0);
+            let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
             let is_known = |cursor: &Cursor, machine: &PartitionMachine| {
                 cursor.unread_before(filtered, machine.stream(), machine.extent()) > 0
             };

@@ -86,7 +86,7 @@ impl Handle {
 
         let mut pause = PAUSE_MAX;
         for (which, after, busy) in expiring {
-            let used = *self.of_named.cache().used.entry(which.generation).or_insert_with(Instant::now);
+            let used = *self.of_named.cache().used.entry(which).or_insert_with(Instant::now);
             match (used + after).saturating_duration_since(Instant::now()).max(busy) {
                 Duration::ZERO => drop(self.close(which).await?),
                 left => pause = pause.min(left),
@@ -116,10 +116,10 @@ impl Handle {
             machine.stream().cursors().filter(|(_, cursor)| cursor.leases().is_some()).map(|(which, _)| which).collect()
         });
         let leasing: Vec<CursorRef> = leasing.unwrap_or_default();
-        let generation: BTreeSet<u64> = leasing.iter().map(|which| which.generation).collect();
+        let open: BTreeSet<CursorRef> = leasing.iter().copied().collect();
         let mut cache = self.of_named.cache();
-        cache.used.retain(|of, _| generation.contains(of));
-        cache.filtered.retain(|of, _| generation.contains(of));
+        cache.used.retain(|of, _| open.contains(of));
+        cache.filtered.retain(|of, _| open.contains(of));
         leasing
     }
 }
@@ -172,7 +172,7 @@ impl Cursors {
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
         let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
         let until = Instant::now() + REST;
-        leasing.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(&which.generation).copied());
+        leasing.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(which).copied());
         let mut filtered = BTreeSet::new();
         for which in leasing {
             match self.apply_filter(handle, which, wanted, until).await {
