@@ -1,11 +1,21 @@
-//! Streams and their named cursors through `Cursors`.
-use futures::future::join_all;
-use model::stream::{Leases, Rules, WantedId};
-use node::access::{Caller, Permit};
-use node::cursors::{CursorStart, NewEntry, StreamHandle};
-use node::rooms::Rooms;
+//! Streams and their named cursors through `Cursors`, and the answers that a leader gives without a commit.
+use std::time::Duration;
 
-use crate::support::node::{start, until};
+use futures::future::join_all;
+use model::controller::topology::Arguments;
+use model::stream::{Id, Leases, Rules, Terms, WantedId};
+use node::access::{Caller, Permit};
+use node::cursors::{
+    ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
+};
+use node::rooms::Rooms;
+use tokio::time::timeout;
+
+use crate::queues::{declare, leader_and_other};
+use crate::support::node::{Node, start, start_three, until};
+
+/// How long a test waits for an answer that must not come.
+const SILENCE: Duration = Duration::from_millis(500);
 
 async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
     until("a stream", || async {
@@ -45,4 +55,58 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
     }
     assert_eq!(views[2].generation, views[3].generation, "one entry creates both");
     assert_eq!(Vec::from_iter(views.iter().map(|view| view.unread)), [3, 0, 0, 0]);
+}
+
+/// Kills all nodes but the one with this id.
+async fn leave_alone(nodes: Vec<Node>, id: i32) -> Node {
+    let (mut kept, others): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.id == id);
+    join_all(others.into_iter().map(|node| node.running.kill())).await;
+    kept.remove(0)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_take_or_claim() {
+    let nodes = start_three().await;
+    let stream = create(nodes[0].rooms(), "idle").await;
+    let leader = leader_and_other(&nodes, stream.queue()).await.0;
+    let rooms = leader.rooms().clone();
+    let cursors = rooms.queues.cursors();
+    let cursor = Permit::node(stream.cursor("workers"));
+    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+
+    let log = Permit::node(stream);
+    let trim = TrimRequest { keep: TrimStrategy::Newest(0), as_of: None, block: 1, limit: None };
+    let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
+    let of = ClaimTarget::Scan { from: Id::ZERO, count: 1, looks: 1 };
+    let claim = ClaimRequest { consumer: "ann".to_owned(), of, terms: Terms::default() };
+    assert_eq!(cursors.trim(&log, trim).await, Ok(0));
+    assert!(cursors.take(&cursor, take.clone()).await.expect("a page").entries.is_empty());
+    assert!(cursors.claim(&cursor, claim.clone()).await.expect("an answer").0.messages.is_empty());
+
+    let id = leader.id;
+    let _alone = leave_alone(nodes, id).await;
+    let (trimmed, taken, claimed) = tokio::join!(
+        timeout(SILENCE, cursors.trim(&log, trim)),
+        timeout(SILENCE, cursors.take(&cursor, take)),
+        timeout(SILENCE, cursors.claim(&cursor, claim)),
+    );
+    assert!(trimmed.is_err() && taken.is_err() && claimed.is_err(), "{trimmed:?} {taken:?} {claimed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
+    let nodes = start_three().await;
+    let queue = declare(nodes[0].rooms(), "idle", Arguments::default()).await;
+    let leader = leader_and_other(&nodes, &queue).await.0;
+    let rooms = leader.rooms().clone();
+    let cursors = rooms.queues.cursors();
+    let readable = Permit::node(queue.clone());
+    assert!(cursors.get(&readable).await.expect("an answer").is_none());
+    assert_eq!(cursors.counts(&queue).await.expect("counts").ready, 0);
+
+    let id = leader.id;
+    let _alone = leave_alone(nodes, id).await;
+    let (got, counted) =
+        tokio::join!(timeout(SILENCE, cursors.get(&readable)), timeout(SILENCE, cursors.counts(&queue)));
+    assert!(got.is_err() && counted.is_err(), "{got:?} {counted:?}");
 }

@@ -104,6 +104,11 @@ impl Handle {
         self.open.load(Ordering::Acquire) && self.local.role().leads
     }
 
+    /// Whether a majority confirms that this node still leads. Writes nothing, and wakes no sleeping group.
+    pub(super) async fn is_confirmed(&self) -> bool {
+        self.local.raft().linearize().await.is_ok()
+    }
+
     pub(super) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
     }

@@ -87,7 +87,8 @@ impl Cursors {
             }),
             Request::Count if handle.queue.is_stream() => {
                 let stats = handle.stats(self.queue_now());
-                bare(ready(stats.map_or(Response::NotHere, |stats| Response::Counted(stats.counts))))
+                let response = stats.map_or(Response::NotHere, |stats| Response::Counted(stats.counts));
+                bare(async move { confirmed(&handle, response).await })
             }
             _ if handle.queue.is_stream() => bare(ready(Response::NotHere)),
 
@@ -103,10 +104,13 @@ impl Cursors {
             }
             Request::Get { attachment, consumer } => {
                 let response = handle.of_queue.ask(|responder| Command::Get { from, attachment, consumer, responder });
-                Box::pin(async move { cursors.with_record(&handle, response.await).await })
+                Box::pin(async move { cursors.with_record(&handle, confirmed(&handle, response.await).await).await })
             }
             Request::Purge => bare(handle.of_queue.ask(Command::Purge)),
-            Request::Count => bare(handle.of_queue.ask(Command::Count)),
+            Request::Count => {
+                let response = handle.of_queue.ask(Command::Count);
+                bare(async move { confirmed(&handle, response.await).await })
+            }
             Request::Peek { from, count } => {
                 let count = PEEK_MAX.min(count as usize);
                 let response = handle.of_queue.ask(|responder| Command::Peek { from, count, responder });
@@ -154,6 +158,12 @@ impl Cursors {
         });
         (Response::Peeked(peeked), parts)
     }
+}
+
+/// A deposed leader lacks its successor's messages and consumers, so it must not call a queue empty or unused.
+async fn confirmed(handle: &Handle, response: Response) -> Response {
+    let may_be_stale = matches!(response, Response::Got(None) | Response::Counted(_));
+    if may_be_stale && !handle.is_confirmed().await { Response::NotHere } else { response }
 }
 
 fn bare(response: impl Future<Output = Response> + Send + 'static) -> Served {

@@ -38,7 +38,12 @@ impl Handle {
 
     /// A deposed leader may be behind, so what it knows must not end a client's work.
     async fn confirm(&self) -> Result<()> {
-        self.local.raft().linearize().await.map(drop).map_err(|_| CallError::Retry)
+        if self.is_confirmed().await { Ok(()) } else { Err(CallError::Retry) }
+    }
+
+    /// For a call that may find nothing to do: no commit then shows that this node still leads.
+    async fn confirm_idle(&self) -> Result<()> {
+        self.confirm().await
     }
 
     async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
@@ -150,6 +155,11 @@ impl Cursors {
     }
 
     async fn trim_here(&self, handle: &Handle, trim: TrimRequest) -> Result<Outcome> {
+        // Only a trim that ends within the applied log is the same on a deposed leader.
+        let applied_end = handle.machine(PartitionMachine::next_offset)?;
+        if trim.as_of.is_none_or(|end| end > applied_end) {
+            handle.confirm_idle().await?;
+        }
         let extent = handle.machine(PartitionMachine::extent)?;
         let end = trim.as_of.map_or(extent.next, |end| end.min(extent.next));
         let wanted = match trim.keep {

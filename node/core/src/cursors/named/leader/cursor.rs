@@ -1,5 +1,5 @@
 //! Answers the calls for one named cursor of a log that is led here. Invariant: a call that would change nothing
-//! writes nothing, so a polled log can sleep.
+//! writes nothing, so a polled log can sleep; a majority confirms the leader instead.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use model::stream::{
 
 use super::{Result, packed};
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, Handle, PendingQuery};
+use crate::cursors::{ByteLimit, ClaimRequest, ClaimTarget, Cursors, Handle, Page, PendingQuery, TakeRequest};
 use crate::peer::streams::{CallError, CursorCall, Outcome};
 
 impl Handle {
@@ -33,6 +33,21 @@ impl Handle {
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
         self.of_named.cache().bound_seen();
         self.of_named.cache().seen_ms.insert((which, consumer), now_ms);
+    }
+
+    /// The confirmation of an empty take is awaited here, so that it holds up no turn.
+    pub(super) async fn take(
+        &self,
+        which: CursorRef,
+        take: TakeRequest,
+        fit: Option<ByteLimit>,
+        token: u64,
+    ) -> Result<Page> {
+        let page = self.of_named.turns.take(which, take, fit, token).await?;
+        if page.entries.is_empty() && page.left == 0 {
+            self.confirm_idle().await?;
+        }
+        Ok(page)
     }
 
     pub(super) async fn close(&self, which: CursorRef) -> Result<Outcome> {
@@ -80,7 +95,7 @@ impl Cursors {
 
         let outcome = match call {
             CursorCall::Take { take, token } => {
-                return handle.of_named.turns.take(which, take, None, token).await.map(packed);
+                return handle.take(which, take, None, token).await.map(packed);
             }
             CursorCall::Pull { pull, token } => {
                 handle.note_use(name, Duration::ZERO);
@@ -142,6 +157,9 @@ impl Cursors {
             && handle.named(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
         {
             handle.see(which, consumer, now_ms);
+            if !terms.own_only {
+                handle.confirm_idle().await?;
+            }
             return Ok(Outcome::Claimed(Claimed::default(), next));
         }
 

@@ -191,7 +191,7 @@ impl Cursors {
             Err(CallError::Refused(StreamRefusal::LogFull | StreamRefusal::CursorFull)) => i64::MAX,
             end => end?,
         };
-        let mut page = handle.of_named.turns.take(which, take, Some(fit), token).await?;
+        let mut page = handle.take(which, take, Some(fit), token).await?;
         let leased = handle.named(which, |cursor, machine| {
             let delivery = |entry: &StreamEntry| {
                 let offset = entry.position.offset;

@@ -36,7 +36,7 @@ impl Leader {
         }
         if self.unused_at().is_some_and(|time| time <= Instant::now()) {
             self.usage.ending = true;
-            self.cursors.end_queue(self.topology.clone(), self.handle.queue.clone());
+            self.cursors.end_queue(self.topology.clone(), self.handle.clone());
         }
     }
 
