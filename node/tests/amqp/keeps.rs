@@ -282,3 +282,26 @@ async fn a_node_without_a_majority_calls_no_message_unroutable() {
     client.publish_to("unknown", b"job").await;
     assert!(matches!(client.method(1).await, Method::Basic(basic::Method::Nack(_))));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_answered_only_when_a_majority_has_its_acknowledgements() {
+    let mut nodes = start_three_with(listening).await;
+    let mut client = Frames::channel(&nodes[0]).await;
+    client.declare("jobs", rules(&[])).await;
+    client.ask(1, tx::Select {}).await;
+    for _ in 0..2 {
+        client.publish_to("jobs", b"job").await;
+    }
+    assert_eq!(client.ask(1, tx::Commit {}).await, tx::CommitOk {}.into());
+    let first = get(&mut client, "jobs").await;
+    let second = get(&mut client, "jobs").await;
+    client.send(1, basic::Ack { delivery_tag: first, multiple: false }).await;
+    assert_eq!(client.ask(1, tx::Commit {}).await, tx::CommitOk {}.into());
+
+    for node in nodes.split_off(1) {
+        node.running.kill().await;
+    }
+    client.send(1, basic::Ack { delivery_tag: second, multiple: false }).await;
+    let answer = timeout(Duration::from_millis(500), client.ask(1, tx::Commit {})).await;
+    assert!(answer.is_err(), "{answer:?}");
+}

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use model::controller::topology::Requeue;
 use model::cursor::ackset::{Reason, Verdict};
 use model::planted::{self, Bug};
 use node_core::base::trace::{Traced, TracedOperation};
-use node_core::queues::Subscription;
+use node_core::queues::{MessagesLost, Subscription};
 use wire::amqp::method::basic;
 
 use super::{Channel, Mode};
@@ -35,20 +36,34 @@ pub(super) struct Slot(Arc<()>);
 
 impl Held {
     pub(super) fn settle(&self, verdict: Verdict) {
-        let result = match verdict {
-            Verdict::Accept => "accepted",
-            Verdict::Release { counted: true, .. } => "failed",
-            Verdict::Release { counted: false, .. } => "given back",
-            Verdict::Reject(_) | Verdict::Expire => "rejected",
-        };
-        self.settle_traced_as(verdict, result);
+        self.settle_traced_as(verdict, result_of(verdict));
+    }
+
+    /// The future ends once the settlement is committed.
+    pub(super) fn settle_awaited(&self, verdict: Verdict) -> BoxFuture<'static, std::result::Result<(), MessagesLost>> {
+        self.trace(result_of(verdict));
+        self.subscription.settle_awaited(self.offset, verdict)
     }
 
     fn settle_traced_as(&self, verdict: Verdict, result: &'static str) {
         self.subscription.settle(self.offset, verdict);
+        self.trace(result);
+    }
+
+    fn trace(&self, result: &'static str) {
         if let Some(traced) = &self.traced {
             traced.log(TracedOperation { op: "settle", offset: Some(self.offset), result });
         }
+    }
+}
+
+/// A verdict in the words of a trace.
+fn result_of(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Accept => "accepted",
+        Verdict::Release { counted: true, .. } => "failed",
+        Verdict::Release { counted: false, .. } => "given back",
+        Verdict::Reject(_) | Verdict::Expire => "rejected",
     }
 }
 

@@ -1,6 +1,6 @@
 //! Class tx: what a channel publishes and acknowledges waits until it is committed. Bound: `MESSAGES_MAX` messages,
-//! a part of the budget. A commit is answered when a majority of each queue has all messages; acknowledgements follow.
-//! Over several queues it is not atomic: if a node fails in the middle, some queues may have their messages and others
+//! a part of the budget. A commit stores the messages, then the acknowledgements, and is answered when a majority of
+//! each queue has both. It is not atomic: if a node fails in the middle, some queues may have their messages and others
 //! not, as in RabbitMQ.
 
 use model::cursor::ackset::Verdict;
@@ -74,8 +74,14 @@ impl Channel {
         if !is_safe {
             return Err(failure!(PreconditionFailed, "not every message of the transaction was taken"));
         }
+
+        // All settlements leave before the first is awaited, so that they share commits.
+        let mut commits = Vec::new();
         for (held, verdict) in settled {
-            held.into_iter().for_each(|(_, held)| held.settle(verdict));
+            commits.extend(held.into_iter().map(|(_, held)| held.settle_awaited(verdict)));
+        }
+        for commit in commits {
+            commit.await.map_err(|lost| failure!(PreconditionFailed, "{lost}"))?;
         }
         self.put(tx::CommitOk {});
         Ok(())

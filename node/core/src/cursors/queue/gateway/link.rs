@@ -146,6 +146,21 @@ impl Link {
         self.change(|state| state.settle(consumer, offset, verdict));
     }
 
+    /// Queues the settlement before it returns. The future ends with the commit, or with the queue.
+    pub(super) fn settle_awaited(
+        self: Arc<Self>,
+        consumer: u64,
+        offset: i64,
+        verdict: Verdict,
+    ) -> BoxFuture<'static, Result<(), MessagesLost>> {
+        let awaited = self.change(|state| state.settle_awaited(consumer, offset, verdict));
+        Box::pin(async move {
+            let awaited = awaited.ok_or_else(|| MessagesLost { queue: self.queue.name.clone() })?;
+            self.until(move |state| state.progress.has_committed(awaited)).await;
+            Ok(())
+        })
+    }
+
     pub(super) fn set_credit(&self, consumer: u64, credit: u32) {
         self.change(|state| state.set_credit(consumer, credit));
     }

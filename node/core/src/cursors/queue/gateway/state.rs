@@ -61,14 +61,14 @@ pub(super) type GotOne = Result<Option<(Delivered, u64)>, ConsumeError>;
 pub(super) struct Pending {
     pub(super) settled: Settled,
     serial: u64,
-    /// Its number in [`Progress`], unless it is an acknowledgement.
+    /// Its number in [`Progress`], unless it is an acknowledgement that nobody awaits.
     verdict: Option<u64>,
 }
 
 /// How far the leader has followed this link, for requests that must not overtake its work.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Counts requeues and rejections.
+    /// Counts requeues, rejections and awaited acknowledgements.
     pub(super) last_verdict: u64,
     uncommitted: BTreeSet<u64>,
     /// Counts the syncs of consumers.
@@ -277,12 +277,22 @@ impl State {
     }
 
     pub(super) fn settle(&mut self, number: u64, offset: i64, verdict: Verdict) {
+        self.queue_settlement(number, offset, verdict, verdict != Verdict::Accept);
+    }
+
+    /// Returns the number in [`Progress`] to wait for; `None` if the leader has given the consumer's messages away.
+    pub(super) fn settle_awaited(&mut self, number: u64, offset: i64, verdict: Verdict) -> Option<u64> {
+        self.queue_settlement(number, offset, verdict, true);
+        self.consumers.contains_key(&number).then_some(self.progress.last_verdict)
+    }
+
+    fn queue_settlement(&mut self, number: u64, offset: i64, verdict: Verdict, is_awaited: bool) {
         let Some(consumer) = self.consumers.get_mut(&number) else { return };
         let Some(held) = consumer.held.get_mut(&offset).filter(|held| held.settled.is_none()) else { return };
         held.settled = Some(verdict);
         let settled = Settled { consumer: number, offset, failures: held.failures, verdict };
         if self.over.is_none() {
-            let verdict = if verdict == Verdict::Accept { None } else { Some(self.progress.next_verdict()) };
+            let verdict = is_awaited.then(|| self.progress.next_verdict());
             self.settling.push_back(Pending { settled, serial: held.serial, verdict });
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use futures::future::{BoxFuture, ready};
 use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -45,6 +46,17 @@ impl Subscription {
         match &self.0 {
             Source::Consumer(link, consumer) => link.settle(*consumer, offset, verdict),
             Source::Reader(_, credit) => credit.send_modify(|credit| credit.settled += 1),
+        }
+    }
+
+    /// As [`Self::settle`], for a caller that answers after the commit. Dropping the future takes nothing back.
+    pub fn settle_awaited(&self, offset: i64, verdict: Verdict) -> BoxFuture<'static, Result<(), MessagesLost>> {
+        match &self.0 {
+            Source::Consumer(link, consumer) => link.clone().settle_awaited(*consumer, offset, verdict),
+            Source::Reader(..) => {
+                self.settle(offset, verdict);
+                Box::pin(ready(Ok(())))
+            }
         }
     }
 

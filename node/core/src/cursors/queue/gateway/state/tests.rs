@@ -146,3 +146,17 @@ fn a_message_released_uncounted_is_no_longer_claimed_as_held() {
     state.settle(number, 7, Verdict::Release { counted: false, delay_ms: None });
     assert!(state.all_consumers()[0].holds.is_empty());
 }
+
+#[test]
+fn an_awaited_acknowledgement_is_open_until_its_commit_and_fails_for_a_refused_consumer() {
+    let (mut state, number) = holding();
+    let awaited = state.settle_awaited(number, 7, Verdict::Accept).expect("a consumer");
+    let settling = state.take_settlements();
+    assert!(!state.progress.has_committed(awaited));
+    state.settled(&settling);
+    assert!(state.progress.has_committed(awaited));
+
+    let (mut state, number) = holding();
+    state.refused(&[(number, ConsumerRefused::Exclusive)], "jobs");
+    assert_eq!(state.settle_awaited(number, 7, Verdict::Accept), None);
+}
