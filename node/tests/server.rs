@@ -3,4 +3,5 @@ mod amqp;
 mod cluster;
 mod kafka;
 mod queues;
+mod redis;
 mod support;

@@ -10,6 +10,9 @@ pub type Result<T> = std::result::Result<T, Failure>;
 pub enum Failure {
     /// The text of an error reply, which begins with its code. Nothing has changed.
     Refused(String),
+    /// As `Refused`, for a sound command that lacks a right, disk space or room below a bound. Redis would have run it,
+    /// or none of its transaction, so the later changes of a transaction do not run.
+    Denied(String),
     /// Each command has its own reply to these two.
     NoKey,
     NoGroup,
@@ -33,6 +36,10 @@ impl Failure {
         Self::Refused(format!("ERR {text}"))
     }
 
+    pub fn denied(text: impl std::fmt::Display) -> Self {
+        Self::Denied(format!("ERR {text}"))
+    }
+
     pub fn syntax() -> Self {
         Self::err("syntax error")
     }
@@ -45,7 +52,7 @@ impl Failure {
 
 impl From<Forbidden> for Failure {
     fn from(forbidden: Forbidden) -> Self {
-        Self::Refused(format!("NOPERM {}", forbidden.with_advice()))
+        Self::Denied(format!("NOPERM {}", forbidden.with_advice()))
     }
 }
 
@@ -61,14 +68,14 @@ impl From<StreamError> for Failure {
                 Self::err("The ID specified in XADD is equal or smaller than the target stream top item")
             }
             StreamError::Refused(StreamRefusal::CursorFull) => {
-                Self::err("the group holds as many pending entries and consumers as it may: XACK first")
+                Self::denied("the group holds as many pending entries and consumers as it may: XACK first")
             }
             StreamError::Refused(StreamRefusal::LogFull) => {
-                Self::err("the groups of this stream hold as many pending entries as they may: XACK first")
+                Self::denied("the groups of this stream hold as many pending entries as they may: XACK first")
             }
             StreamError::Forbidden(forbidden) => forbidden.into(),
             StreamError::Unavailable(_) => Self::Unavailable(error.to_string()),
-            other => Self::err(other),
+            other => Self::denied(other),
         }
     }
 }
@@ -82,7 +89,7 @@ impl From<KeyError> for Failure {
             }
             KeyError::Stream(error) => error.into(),
             KeyError::Topology(TopologyFailure::Unavailable(why)) => Self::Unavailable(why),
-            KeyError::Topology(refused) => Self::err(refused),
+            KeyError::Topology(refused) => Self::denied(refused),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Runs the commands of a connection, and answers them in order. XADDs and XACKs in a row run together, so that they
-//! share commits; any other command waits for all before it. Invariants: the XADDs of one key are stored in their
-//! order; a change whose outcome is unknown ends the connection, since clients take an error for final.
+//! Runs the commands of a connection, and answers them in order. XADDs in a row share commits, and so do XACKs; any
+//! other command waits for all before it. Invariants: the XADDs of one key are stored in their order, and before a
+//! later command acknowledges or deletes; a change whose outcome is unknown ends the connection, since clients take an
+//! error for final.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use model::GroupId;
-use node_core::access::Write;
+use node_core::access::{Read, Write};
 use node_core::metrics::ApiLabel;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ use super::words::Words;
 const RUNNING_MAX: usize = 1_024;
 /// The largest XREAD or XREADGROUP, enough for 2,000 keys.
 const READ_BYTES_MAX: usize = 256 << 10;
+/// The error of a change that follows a denied one in its transaction.
+const NOT_RUN: &str = "not run, because an earlier change of this transaction was refused";
 
 /// `Err` ends the connection.
 type Flow = std::result::Result<(), End>;
@@ -35,23 +38,30 @@ struct Job {
     command: &'static Command,
     words: Vec<Bytes>,
     began: Instant,
-    may_block: bool,
+    is_in_exec: bool,
     _hold: Hold,
 }
 
 impl Job {
     fn new(command: &'static Command, words: Vec<Bytes>, hold: Hold) -> Self {
-        Self { command, words, began: Instant::now(), may_block: true, _hold: hold }
+        Self { command, words, began: Instant::now(), is_in_exec: false, _hold: hold }
     }
 
     fn arguments(&self) -> Words<'_> {
         Words(&self.words[self.command.name_words()..])
     }
 
+    /// Whether this is an XACK whose key exists and whose client has the right. Any other runs alone: what waits in
+    /// `running` is not always polled, so it must hold no lock, as the check for an absent key does.
+    fn is_allowed_ack(&self, client: &Client) -> bool {
+        let cursor = |mut words: Words<'_>| client.group(Read, words.name()?, words.name()?);
+        self.command.verb == Verb::XAck && cursor(self.arguments()).is_ok()
+    }
+
     async fn run(&self, client: &Client) -> Result<Reply> {
         client.confirm_absent(self.command.keys_in(&self.words)).await?;
         loop {
-            match commands::run(client, self.command, self.arguments(), self.may_block).await {
+            match commands::run(client, self.command, self.arguments(), !self.is_in_exec).await {
                 Ok(reply) if self.command.kind == Kind::Read && client.output.keep(bytes_of(&reply)).is_err() => {}
                 Err(Failure::NoMemory) => {}
                 result => return result,
@@ -66,12 +76,22 @@ pub struct Pipeline<'a> {
     running: FuturesOrdered<BoxFuture<'a, (Job, Result<Reply>)>>,
     /// The log that the running XADDs of each key were sent to.
     logs: BTreeMap<String, GroupId>,
+    earlier_adds: append::EarlierAdds,
     transaction: Option<Transaction>,
+    /// A change of the running EXEC was denied.
+    is_halted: bool,
 }
 
 impl<'a> Pipeline<'a> {
     pub fn new(client: &'a Client) -> Self {
-        Self { client, running: FuturesOrdered::new(), logs: BTreeMap::new(), transaction: None }
+        Self {
+            client,
+            running: FuturesOrdered::new(),
+            logs: BTreeMap::new(),
+            earlier_adds: None,
+            transaction: None,
+            is_halted: false,
+        }
     }
 
     pub async fn run(mut self, mut requests: mpsc::Receiver<Next>) -> End {
@@ -172,29 +192,54 @@ impl<'a> Pipeline<'a> {
         let _listed = client.shared.running.list(&transaction.commands);
         client.put(Reply::ArrayOf(transaction.commands.len())).await;
         for Queued { command, words } in std::mem::take(&mut transaction.commands) {
-            let job = Job { may_block: false, ..Job::new(command, words, Hold::default()) };
+            let job = Job { is_in_exec: true, ..Job::new(command, words, Hold::default()) };
             self.begin(job).await.map_err(Failure::End)?;
         }
         self.leave_running(0).await.map_err(Failure::End)?;
+        self.is_halted = false;
         Ok(commands::SENT)
     }
 
     async fn begin(&mut self, job: Job) -> Flow {
-        self.leave_running(RUNNING_MAX - 1).await?;
+        let running_max = if self.must_wait(&job) { 0 } else { RUNNING_MAX - 1 };
+        self.leave_running(running_max).await?;
+        if self.running.is_empty() {
+            self.logs.clear();
+        }
+
         let client = self.client;
-        // What waits in `running` is not always polled, so it must hold no lock, as the check for an absent key does.
-        if job.command.verb == Verb::XAck && !client.lacks(&job.words[1]) {
+        if !self.is_halted && job.is_allowed_ack(client) {
             self.running.push_back(Box::pin(async move {
                 let result = commands::run(client, job.command, job.arguments(), false).await;
                 (job, result)
             }));
-        } else if let Some(appended) = self.append(&job) {
+        } else if !self.is_halted
+            && let Some(appended) = self.append(&job)
+        {
             self.running.push_back(Box::pin(async move { (job, appended.await) }));
         } else {
             self.leave_running(0).await?;
-            conclude(client, &job, job.run(client).await).await?;
+            let may_run = !self.is_halted || job.command.kind != Kind::Write;
+            let result = if may_run { job.run(client).await } else { Err(Failure::err(NOT_RUN)) };
+            self.halt_if_denied(&job, &result);
+            conclude(client, &job, result).await?;
         }
         Ok(())
+    }
+
+    /// Whether an XACK or an XADD must not run beside the running commands. A worker acknowledges a job because it has
+    /// added the job's successor. Within EXEC an XADD joins only those of its key, since any other may yet be denied.
+    fn must_wait(&self, job: &Job) -> bool {
+        match job.command.verb {
+            Verb::XAck => !self.logs.is_empty(),
+            Verb::XAdd if job.is_in_exec => !job.arguments().name().is_ok_and(|key| self.logs.contains_key(key)),
+            _ => false,
+        }
+    }
+
+    fn halt_if_denied(&mut self, job: &Job, result: &Result<Reply>) {
+        let is_denied_change = job.command.kind == Kind::Write && matches!(result, Err(Failure::Denied(_)));
+        self.is_halted |= job.is_in_exec && is_denied_change;
     }
 
     /// Sends an XADD on its way, unless it must run alone: to create its key, to follow XADDs that went to an earlier
@@ -202,13 +247,10 @@ impl<'a> Pipeline<'a> {
     fn append(&mut self, job: &Job) -> Option<BoxFuture<'a, Result<Reply>>> {
         let add = (job.command.verb == Verb::XAdd).then(|| append::Add::parse(job.arguments()))?.ok()?;
         let stream = self.client.stream(Write, add.key).ok()?;
-        if self.running.is_empty() {
-            self.logs.clear();
-        }
         if *self.logs.entry(add.key.to_owned()).or_insert(stream.group()) != stream.group() {
             return None;
         }
-        add.begin(self.client, &stream).ok()
+        add.begin(self.client, &stream, &mut self.earlier_adds).ok()
     }
 
     /// Answers the running commands until at most `count` are left.
@@ -226,6 +268,7 @@ impl<'a> Pipeline<'a> {
         if job.command.verb == Verb::XAdd && result == Err(Failure::NoKey) {
             result = job.run(self.client).await;
         }
+        self.halt_if_denied(&job, &result);
         conclude(self.client, &job, result).await
     }
 }
@@ -256,7 +299,7 @@ async fn conclude(client: &Client, job: &Job, result: Result<Reply>) -> Flow {
 async fn answer(client: &Client, result: Result<Reply>) -> Flow {
     let reply = match result {
         Ok(reply) => reply,
-        Err(Failure::Refused(text)) => Reply::Error(text),
+        Err(Failure::Refused(text) | Failure::Denied(text)) => Reply::Error(text),
         Err(Failure::NoKey | Failure::NoGroup) => Reply::Error("ERR no such key".to_owned()),
         Err(Failure::NoMemory) => Reply::Error("TRYAGAIN this node has no memory for the reply".to_owned()),
         Err(Failure::Unavailable(why)) => return Err(End::Failed(why)),

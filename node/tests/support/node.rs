@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::client::Client;
 use bytes::Bytes;
-use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Security, Storage};
+use node::config::{self, Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Raft, Security, Storage};
 use node::seams::formats::Formats;
 use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
 use storage::engine::sim::SimDisk;
@@ -67,20 +67,20 @@ pub async fn start_with(change: impl FnOnce(&mut Config)) -> Node {
 pub async fn start_on(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Node {
     let mut config = config();
     change(&mut config);
-    launch(disk, config, Security::default()).await
+    launch(disk, config, Extras::default()).await
 }
 
 /// A node with its own settings of security.
 pub async fn start_secured(security: Security) -> Node {
-    launch(SimDisk::new(7), config(), security).await
+    launch(SimDisk::new(7), config(), security.into()).await
 }
 
-async fn launch(disk: SimDisk, config: Config, security: Security) -> Node {
+async fn launch(disk: SimDisk, config: Config, extras: Extras) -> Node {
     let id = i32::try_from(config.node_id).expect("a small number");
     let engine = Arc::new(OneDisk(disk.clone()));
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
     let seams = Seams { net, clock, engine, formats: Formats::OURS };
-    let running = node::Node::start_with(config, security, seams).await.expect("a node that starts");
+    let running = node::Node::start_with(config, extras, seams).await.expect("a node that starts");
     until("a member", || async { running.rooms().cluster.readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
 }
@@ -92,16 +92,18 @@ pub async fn start_three() -> Vec<Node> {
 
 /// Like [`start_three`], with changed settings.
 pub async fn start_three_with(change: impl Fn(&mut Config)) -> Vec<Node> {
+    start_three_with_extras(&Extras::default(), change).await
+}
+
+/// Like [`start_three_with`], with further listeners.
+pub async fn start_three_with_extras(extras: &Extras, change: impl Fn(&mut Config)) -> Vec<Node> {
     let peers: Vec<SocketAddr> = (0..3).map(|_| super::free_address()).collect();
-    let change = &change;
     let starts = (1..).zip(&peers).map(|(node_id, peer)| {
         let seeds = peers.iter().map(ToString::to_string).collect();
-        start_with(move |config| {
-            config.node_id = node_id;
-            config.listeners.peer.bind = *peer;
-            (config.seeds, config.bootstrap_expect) = (seeds, 3);
-            change(config);
-        })
+        let mut config = Config { node_id, seeds, bootstrap_expect: 3, ..config() };
+        config.listeners.peer.bind = *peer;
+        change(&mut config);
+        launch(SimDisk::new(7), config, extras.clone())
     });
     futures::future::join_all(starts).await
 }

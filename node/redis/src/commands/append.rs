@@ -7,6 +7,7 @@ use model::config::REDIS_VALUE;
 use model::stream::{Id, IdRefusal, StreamRefusal, WantedId};
 use node_core::access::{Delete, Describe, Permit, Write};
 use node_core::cursors::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use tokio::sync::oneshot;
 use wire::resp::{Reply, Unknown};
 
 use crate::client::Client;
@@ -69,6 +70,9 @@ impl Trimming {
     }
 }
 
+/// Fires once the XADDs that a connection has begun are all stored or refused; closes if an outcome is unknown.
+pub type EarlierAdds = Option<oneshot::Receiver<()>>;
+
 /// An XADD.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Add<'a> {
@@ -121,14 +125,16 @@ impl<'a> Add<'a> {
         Ok(Self { key, may_create, trimming, once, id, fields })
     }
 
-    /// Queues the entry before it returns; an error means that it has not.
+    /// Queues the entry before it returns; an error means that it has not. The trim waits for `earlier`, which from
+    /// here on includes this XADD.
     pub fn begin<'c>(
         &self,
         client: &'c Client,
         stream: &Permit<Write, StreamHandle>,
+        earlier: &mut EarlierAdds,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
         let trim = match self.trimming.trim(client.shared.block_entries()) {
-            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::err(StreamRefusal::NotOwnTopic)),
+            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::denied(StreamRefusal::NotOwnTopic)),
             Some(trim) => Some((client.also(Delete, stream)?, trim)),
             None => None,
         };
@@ -144,10 +150,21 @@ impl<'a> Add<'a> {
             once: self.once.as_deref(),
         };
         let appended = client.cursors().append(stream, &entry)?;
+        let (decided, with_this) = oneshot::channel();
+        let earlier = earlier.replace(with_this);
 
         Ok(Box::pin(async move {
-            let position = appended.await?;
-            if let Some((stream, trim)) = trim {
+            let appended = appended.await;
+            let are_earlier_decided = match earlier {
+                Some(earlier) => earlier.await.is_ok(),
+                None => true,
+            };
+            if are_earlier_decided && !matches!(appended, Err(StreamError::Unavailable(_))) {
+                let _maybe_the_last = decided.send(());
+            }
+
+            let position = appended?;
+            if let Some((stream, trim)) = trim.filter(|_| are_earlier_decided) {
                 // The entry is stored, so the client must get its id. The next trim makes up for one that fails.
                 let trimmed = client.cursors().trim(&stream, TrimRequest { as_of: Some(position.offset + 1), ..trim });
                 drop(Box::pin(trimmed).await);
@@ -179,13 +196,13 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
         match found {
             None if !add.may_create => return Ok(Reply::Null),
             None => client.queues().create_stream(&client.caller(), add.key).await?,
-            Some(stream) => match add.begin(client, &stream)?.await {
+            Some(stream) => match add.begin(client, &stream, &mut None)?.await {
                 Err(Failure::NoKey) => drop(client.cursors().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await),
                 added => return added,
             },
         }
     }
-    Err(Failure::Refused("TRYAGAIN the key is deleted each time that it is created".to_owned()))
+    Err(Failure::Denied("TRYAGAIN the key is deleted each time that it is created".to_owned()))
 }
 
 pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {

@@ -58,7 +58,7 @@ pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
     // The keys go together or not at all.
     if streams.iter().any(|stream| !stream.queue().is_own_stream()) {
-        return Err(Failure::err(StreamRefusal::NotOwnTopic));
+        return Err(Failure::denied(StreamRefusal::NotOwnTopic));
     }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());

@@ -223,7 +223,7 @@ impl<'a> Reader<'a> {
             for found in join_all(looks).await {
                 all.push(match found {
                     Ok(found) => found,
-                    Err(failure @ Failure::Refused(_)) if self.options.member.is_some() => {
+                    Err(failure @ (Failure::Refused(_) | Failure::Denied(_))) if self.options.member.is_some() => {
                         refused.get_or_insert(failure);
                         Found::Nothing(ready(()).boxed())
                     }

@@ -1,0 +1,92 @@
+//! The order in which the commands of one Redis connection take effect.
+use std::time::Duration;
+
+use model::NodeId;
+use model::controller::topology::{Arguments, Overflow};
+use model::controller::{Command, CreateTopics, NewTopic};
+use node::access::Permit;
+use node::cluster::random_topic_id;
+use node::config::{Extras, Redis};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::queues::declare;
+use crate::support::node::{Node, start_three_with_extras};
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client that sends inline commands, and reads the replies line by line.
+struct Client(BufReader<TcpStream>);
+
+impl Client {
+    async fn connect(node: &Node) -> Self {
+        let address = node.running.redis_address().expect("a Redis port");
+        Self(BufReader::new(TcpStream::connect(address).await.expect("the node listens")))
+    }
+
+    /// Sends commands, separated by `;`, at once. Returns so many lines of the replies.
+    async fn ask(&mut self, commands: &str, count: usize) -> Vec<String> {
+        let inline = format!("{}\r\n", commands.replace("; ", "\r\n"));
+        self.0.write_all(inline.as_bytes()).await.expect("an open connection");
+        let mut lines = Vec::new();
+        for _ in 0..count {
+            let mut line = String::new();
+            timeout(REPLY_TIMEOUT, self.0.read_line(&mut line)).await.expect("a reply in time").expect("a line");
+            lines.push(line.trim_end().to_owned());
+        }
+        lines
+    }
+}
+
+/// Three nodes, and a client of the first. The entry 1-1 of the stream `jobs` is pending in the group `workers`.
+async fn start_with_a_job() -> (Vec<Node>, Client) {
+    let redis = Redis { bind: Some(([127, 0, 0, 1], 0).into()), ..Redis::default() };
+    let nodes = start_three_with_extras(&Extras { redis, ..Extras::default() }, |_| {}).await;
+    let mut client = Client::connect(&nodes[0]).await;
+    assert_eq!(client.ask("XGROUP CREATE jobs workers 0 MKSTREAM; XADD jobs 1-1 a 1", 3).await, ["+OK", "$3", "1-1"]);
+    assert_eq!(client.ask("XCLAIM jobs workers ann 0 1-1 FORCE JUSTID", 3).await, ["*1", "$3", "1-1"]);
+    (nodes, client)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_acknowledges_or_trims_before_the_earlier_xadds_are_stored() {
+    let (mut nodes, mut client) = start_with_a_job().await;
+    let assignments = [(0, vec![NodeId(3)])].into();
+    let topics = vec![NewTopic { assignments, ..NewTopic::named("retries", random_topic_id()) }];
+    let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
+    nodes[0].rooms().cluster.control(Permit::node(create)).await.expect("a topic");
+    assert_eq!(client.ask("XADD retries * a 1", 2).await, ["$3", "0-1"]);
+    nodes.remove(2).running.stop().await;
+
+    let mut workers = Vec::new();
+    for commands in [
+        "XADD retries * a 1; XACK jobs workers 1-1",
+        "MULTI; XADD retries * a 1; XACK jobs workers 1-1; EXEC",
+        "XADD retries * a 1; XADD jobs MAXLEN 0 * a 1",
+    ] {
+        let mut worker = Client::connect(&nodes[0]).await;
+        worker.ask(commands, 0).await;
+        workers.push(worker);
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(client.ask("XACK jobs workers 1-1; XDEL jobs 1-1", 2).await, [":1", ":1"], "still pending and stored");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exec_makes_no_change_after_one_that_meets_a_bound_but_goes_on_after_a_mistake() {
+    let (nodes, mut client) = start_with_a_job().await;
+    let one_at_most = Arguments { max_length: Some(1), overflow: Overflow::RejectPublish, ..Arguments::default() };
+    declare(nodes[0].rooms(), "retries", one_at_most).await;
+    assert_eq!(client.ask("XADD retries * a 1", 2).await, ["$3", "0-1"]);
+
+    let moves = "MULTI; XADD retries * a 1; XADD jobs * a 1; XACK jobs workers 1-1; XDEL jobs 1-1; XLEN jobs; EXEC";
+    let replies = client.ask(moves, 12).await;
+    assert_eq!(replies[6..8], ["*5", "-ERR the queue is full"]);
+    assert!(replies[8..11].iter().all(|reply| reply.starts_with("-ERR not run")), "{replies:?}");
+    assert_eq!(replies[11], ":1");
+
+    let replies = client.ask("MULTI; XADD jobs 1-1 a 1; XACK jobs workers 1-1; EXEC", 6).await;
+    assert!(replies[4].contains("equal or smaller"), "{replies:?}");
+    assert_eq!(replies[5], ":1");
+}
