@@ -75,9 +75,12 @@ impl Cursors {
         match request {
             Request::Publish(options) => {
                 let unidentified = options.into_iter().map(|options| (options, None));
-                bare(self.publish_here(handle, unidentified, parts).map(Response::published))
+                bare(self.publish_here(handle, unidentified, Vec::new(), parts).map(Response::published))
             }
-            Request::Append(options) => bare(self.publish_here(handle, options, parts).map(Response::Appended)),
+            Request::Append(options) => {
+                let floors = standing::from_parts(parts.get(options.len()..).unwrap_or_default()).unwrap_or_default();
+                bare(self.publish_here(handle, options, floors, parts).map(Response::Appended))
+            }
             Request::Letters(letters) => bare(self.take_letters(handle, &letters, parts).map(Response::published)),
             Request::Stream(call) => Box::pin(async move {
                 match cursors.serve_call(&handle, call).await {

@@ -1,9 +1,12 @@
 //! Injects a panic into each background task of a real node, by the names that the node itself has started.
+//! Also plays a gateway that resends, which only this crate can do.
 use std::path::Path;
 
 use bytes::Bytes;
 use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
 use model::cursor::ackset::Verdict;
+use model::named::Report;
+use model::stream::WantedId;
 use model::{NodeId, PartitionIndex};
 use storage::engine::sim::SimDisk;
 use tokio::sync::mpsc;
@@ -14,8 +17,11 @@ use wire::kafka::batch::BatchBuilder;
 use super::*;
 use crate::access::{Caller, Permit};
 use crate::base::PartitionRef;
+use crate::base::message::marked;
 use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
+use crate::cursors::{PublishOptions, TrimRequest, TrimStrategy};
 use crate::log::AppendRequest;
+use crate::peer::queues::{Appended, Request, Response, Unpublished};
 use crate::queues::{ConsumerSpec, QueueEvent};
 use crate::seams::formats::Formats;
 use crate::seams::{EngineFactory, SystemClock, TcpNet};
@@ -24,16 +30,20 @@ use crate::seams::{EngineFactory, SystemClock, TcpNet};
 const PATIENCE: Duration = Duration::from_secs(60);
 const ATTEMPT: Duration = Duration::from_secs(3);
 
-struct NewDisk;
+struct OneDisk(SimDisk);
 
-impl EngineFactory for NewDisk {
+impl EngineFactory for OneDisk {
     fn open(&self, _: &Path, _: &Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
-        Ok(SimDisk::new(1).open())
+        Ok(self.0.open())
     }
 }
 
 /// A cluster of one node. Its tasks do not run before the caller's next await.
 async fn start() -> Node {
+    start_on(SimDisk::new(1)).await
+}
+
+async fn start_on(disk: SimDisk) -> Node {
     let free = Listener { bind: "127.0.0.1:0".parse().unwrap(), advertise: None };
     let amqp = Amqp { bind: Some(free.bind), ..Amqp::default() };
     let config = Config {
@@ -54,7 +64,7 @@ async fn start() -> Node {
     let seams = Seams {
         net: Arc::new(TcpNet),
         clock: Arc::new(SystemClock::new()),
-        engine: Arc::new(NewDisk),
+        engine: Arc::new(OneDisk(disk)),
         formats: Formats::OURS,
     };
     let door: Option<Door> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
@@ -157,5 +167,53 @@ async fn no_endless_task_ends_before_the_doors_close() {
     node.rooms().stop();
     assert!(timeout(PATIENCE, node.failed()).await.is_err());
     assert_eq!(node.rooms().cluster.readiness().reason, "this node is stopping");
+    node.stop().await;
+}
+
+/// Sends one record as a gateway does, until the leader takes the request.
+async fn send_record(node: &Node, group: GroupId, batch: &Bytes, floor: Option<i64>) -> Appended {
+    let request = Request::Append(vec![(PublishOptions::default(), Some(WantedId::Next))]);
+    let parts = vec![batch.clone(), storage::codec::encode(&Report(vec![floor]))];
+    let sending = async {
+        loop {
+            let answer = node.rooms().queues.cursors().send_request(NodeId(1), group, request.clone(), parts.clone());
+            match answer.await.unwrap().0 {
+                Response::Appended(mut outcomes) if outcomes[0] != Err(Unpublished::NotHere) => {
+                    return outcomes.remove(0);
+                }
+                _ => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    };
+    timeout(PATIENCE, sending).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
+    let disk = SimDisk::new(1);
+    let node = start_on(disk.clone()).await;
+    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+    node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
+    let stream = node.rooms().queues.stream("events").unwrap().unwrap();
+    let group = stream.group();
+    let record = || {
+        let mut batch = marked(BatchBuilder::new(Compression::None));
+        batch.push(node.rooms().clock().wall_ms(), None, Some(b"job"));
+        batch.build().unwrap()
+    };
+    let [trimmed, kept, unstored] = [record(), record(), record()];
+
+    send_record(&node, group, &trimmed, None).await.unwrap();
+    let first_copy = send_record(&node, group, &kept, None).await.unwrap();
+    let trim = TrimRequest { keep: TrimStrategy::Newest(1), as_of: None, block: 1, limit: None };
+    assert_eq!(node.rooms().queues.cursors().trim(&Permit::node(stream), trim).await, Ok(1));
+    node.stop().await;
+
+    let node = start_on(disk).await;
+    let unknown = send_record(&node, group, &trimmed, Some(0)).await;
+    assert!(matches!(unknown, Err(Unpublished::Failed(_))), "{unknown:?}");
+    assert_eq!(send_record(&node, group, &kept, Some(0)).await, Ok(first_copy));
+    let stored = send_record(&node, group, &unstored, Some(1)).await.unwrap();
+    assert_eq!(stored.map(|position| position.offset), Some(2));
     node.stop().await;
 }

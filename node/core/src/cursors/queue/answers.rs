@@ -1,9 +1,13 @@
-//! Two answers between a queue's leader and its gateways for which the peer format has no variants of their own.
+//! The answers between a queue's leader and its gateways for which the peer format has no variants of their own.
 //! Released builds must decode them, so they travel as other variants; only this file knows as which.
 use model::{GroupId, NodeId};
 
 use crate::cursors::Cursors;
-use crate::peer::queues::{ConsumerRefused, Request, Response};
+use crate::peer::queues::{ConsumerRefused, Request, Response, Unpublished};
+
+/// The outcome of a message whose leader was deposed before its commit. The gateway resends the message, as after
+/// `NotHere`, but a first copy may exist. Apart from this, only a dead letter is ever early.
+pub(in crate::cursors) const MAYBE_APPENDED: Unpublished = Unpublished::Early;
 
 /// A gateway's answer to [`Request::ReportConsumers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

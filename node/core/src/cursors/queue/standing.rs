@@ -1,5 +1,6 @@
 //! What a gateway remembers of its consumers for the queue's next leader. It travels as the only part of
 //! `Request::SyncConsumers` and of its response; a released build ignores that part, and sends none.
+//! The floors of resent records travel in the same way, as a part behind the batches of `Request::Append`.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

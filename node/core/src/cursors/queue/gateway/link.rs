@@ -25,6 +25,7 @@ use self::subscription::pump;
 use super::LEADER_TIMEOUT;
 use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, bytes_of};
 use crate::cursors::Cursors;
+use crate::cursors::queue::answers::MAYBE_APPENDED;
 use crate::cursors::queue::standing;
 use crate::cursors::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 use crate::log::linger::{Linger, Patience};
@@ -65,6 +66,8 @@ struct InFlight {
     all: FuturesUnordered<BoxFuture<'static, Completed>>,
     /// When the publish request in flight was sent.
     publishing: Option<Instant>,
+    /// The offsets below this one were taken before that request was sent.
+    floor: i64,
     linger: Linger,
     settles: usize,
     /// No request is sent before this time.
@@ -78,6 +81,7 @@ impl InFlight {
         Self {
             all: FuturesUnordered::new(),
             publishing: None,
+            floor: 0,
             linger: Linger::new(Patience::GATEWAY),
             settles: 0,
             again_at: now,
@@ -117,7 +121,7 @@ impl Link {
         id: Option<WantedId>,
     ) -> Result<oneshot::Receiver<Published>, PublishError> {
         let (responder, outcome) = oneshot::channel();
-        let waiting = Waiting { message, id, since: Instant::now(), responder, doubt: None };
+        let waiting = Waiting { message, id, since: Instant::now(), responder, doubt: None, floor: None };
         self.change(|state| state.publish(waiting, self.cursors.config().limits.request_memory_bytes)).map(|()| outcome)
     }
 
@@ -374,12 +378,21 @@ impl Link {
         in_flight.publishing = Some(Instant::now());
         in_flight.linger.proposed(bytes_of(&waiting));
 
+        let has_ids = waiting.iter().any(|waiting| waiting.id.is_some());
+        if has_ids && let Some(local) = self.cursors.router.local(self.queue.partition_group) {
+            let committed = local.raft().partition(|machine| machine.high_watermark());
+            in_flight.floor = in_flight.floor.max(committed.unwrap_or(0));
+        }
+
         // Released builds know only the request without ids.
-        let request = match waiting.iter().any(|waiting| waiting.id.is_some()) {
+        let request = match has_ids {
             true => Request::Append(waiting.iter().map(|waiting| (waiting.message.options, waiting.id)).collect()),
             false => Request::Publish(waiting.iter().map(|waiting| waiting.message.options).collect()),
         };
-        let parts = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
+        let mut parts: Vec<Bytes> = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
+        if waiting.iter().any(|waiting| waiting.floor.is_some()) {
+            parts.extend(standing::to_parts(Vec::from_iter(waiting.iter().map(|waiting| waiting.floor))));
+        }
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
             let late = || Failure::Broken("the queue's leader does not answer in time".to_owned());
@@ -398,7 +411,7 @@ impl Link {
 
                 // A dead leader is detected by this time, so a leader that still leads then is alive.
                 let until = now + self.cursors.config().raft.node_dead_after * 2;
-                let again = published(waiting, answer, |why| Doubt { term, until, why });
+                let again = published(waiting, answer, &mut in_flight.floor, |why| Doubt { term, until, why });
                 if again.is_empty() {
                     in_flight.pauses.reset();
                 } else {
@@ -455,7 +468,14 @@ impl Link {
 }
 
 /// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
-fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -> Doubt) -> Vec<Waiting> {
+/// Raises the link's `floor` above the confirmed records, for a node that has no replica.
+fn published(
+    mut waiting: Vec<Waiting>,
+    answer: Answer,
+    floor: &mut i64,
+    doubt: impl Fn(String) -> Doubt,
+) -> Vec<Waiting> {
+    let sent_floor = *floor;
     let outcomes = match answer {
         Ok((Response::Appended(outcomes), _)) => outcomes,
         Ok((Response::Published(outcomes), _)) => outcomes.into_iter().map(|outcome| outcome.map(|()| None)).collect(),
@@ -463,6 +483,7 @@ fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -
         Err(Failure::Broken(why)) => {
             for one in &mut waiting {
                 one.doubt = Some(doubt(why.clone()));
+                one.note_floor(sent_floor);
             }
             return waiting;
         }
@@ -471,9 +492,15 @@ fn published(mut waiting: Vec<Waiting>, answer: Answer, doubt: impl Fn(String) -
     let mut again = Vec::new();
     let silent = || Err(Unpublished::Failed("the response of the queue's leader omits the message".to_owned()));
     let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(silent));
-    for (one, outcome) in waiting.into_iter().zip(outcomes) {
+    for (mut one, outcome) in waiting.into_iter().zip(outcomes) {
+        if outcome == Err(MAYBE_APPENDED) {
+            one.note_floor(sent_floor);
+        }
         let outcome = match outcome {
-            Ok(position) => Ok(position),
+            Ok(position) => {
+                *floor = position.map_or(0, |position| position.offset + 1).max(*floor);
+                Ok(position)
+            }
             Err(Unpublished::NotHere | Unpublished::Early) => {
                 again.push(one);
                 continue;
@@ -499,6 +526,8 @@ impl fmt::Debug for Link {
 
 #[cfg(test)]
 mod tests {
+    use model::stream::{Id, Position};
+
     use super::*;
     use crate::cursors::types::PublishOptions;
 
@@ -507,7 +536,7 @@ mod tests {
     fn waiting(unconfirmed: bool) -> (Waiting, Outcome) {
         let (responder, outcome) = oneshot::channel();
         let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), unconfirmed };
-        (Waiting { message, id: None, since: Instant::now(), responder, doubt: None }, outcome)
+        (Waiting { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
     }
 
     const LEADS_ON: Duration = Duration::from_secs(1);
@@ -516,10 +545,25 @@ mod tests {
     fn in_doubt() -> (State, Outcome, Outcome) {
         let ((confirmed, nack), (plain, nothing)) = (waiting(false), waiting(true));
         let doubt = |why| Doubt { term: 3, until: Instant::now() + LEADS_ON, why };
-        let again = published(vec![confirmed, plain], Err(Failure::Broken("its leader died".to_owned())), doubt);
+        let again =
+            published(vec![confirmed, plain], Err(Failure::Broken("its leader died".to_owned())), &mut 0, doubt);
         let mut state = State::default();
         state.publish_again(again);
         (state, nack, nothing)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_record_that_may_be_appended_gets_a_floor_and_keeps_its_first() {
+        let records = (0..3).map(|_| Waiting { id: Some(WantedId::Next), ..waiting(false).0 }).collect();
+        let doubt = |why| Doubt { term: 3, until: Instant::now(), why };
+        let stored = Ok(Some(Position { offset: 8, id: Id::ZERO }));
+        let response = Response::Appended(vec![stored, Err(MAYBE_APPENDED), Err(Unpublished::NotHere)]);
+        let mut floor = 5;
+        let again = published(records, Ok((response, Vec::new())), &mut floor, doubt);
+        assert_eq!([again[0].floor, again[1].floor], [Some(5), None]);
+
+        let again = published(again, Err(Failure::Broken("its leader died".to_owned())), &mut floor, doubt);
+        assert_eq!([again[0].floor, again[1].floor], [Some(5), Some(9)]);
     }
 
     #[tokio::test(start_paused = true)]

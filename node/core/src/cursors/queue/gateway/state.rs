@@ -41,6 +41,15 @@ pub(super) struct Waiting {
     pub(super) responder: oneshot::Sender<Published>,
     /// Set if a leader may have appended the message without responding.
     pub(super) doubt: Option<Doubt>,
+    /// Set if a leader may have appended a message with an id: that copy has this offset or a later one.
+    pub(super) floor: Option<i64>,
+}
+
+impl Waiting {
+    /// Notes that a leader may have appended the message, at `floor` or later.
+    pub(super) fn note_floor(&mut self, floor: i64) {
+        self.floor = self.floor.or(self.id.and(Some(floor)));
+    }
 }
 
 /// The outcome of a publish is unknown. A later leader recognises a duplicate; the same leader does not.

@@ -19,6 +19,7 @@ use super::{Command, Handle, recent};
 use crate::base::Error;
 use crate::base::message::body_sizes;
 use crate::cursors::Cursors;
+use crate::cursors::queue::answers::MAYBE_APPENDED;
 use crate::peer::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
 use crate::router::{Committed, Refused};
 
@@ -26,6 +27,7 @@ use crate::router::{Committed, Refused};
 const DELAYED_TTL_MS_MIN: i64 = 100;
 /// How long a writer that asks for ids is protected from duplicates, unless the queue has a window of its own.
 const DEDUP_MS: i64 = 100_000;
+const FIRST_COPY_UNKNOWN: &str = "its leader has changed, and the new one cannot tell whether the record was stored";
 
 /// A message or a dead letter that is to be appended.
 struct Arrival {
@@ -33,6 +35,8 @@ struct Arrival {
     batch: Bytes,
     letter: Option<DeadLetterMeta>,
     id: Option<WantedId>,
+    /// For a resent record with an id: the lowest offset that its first copy may have.
+    floor: Option<i64>,
 }
 
 /// The length of a queue that refuses messages beyond `max`.
@@ -130,15 +134,19 @@ impl Handle {
 }
 
 impl Cursors {
-    /// Appends messages to the queue that is led here.
+    /// Appends messages to the queue that is led here. `floors` has one for each message, or is empty.
     pub(in crate::cursors) fn publish_here(
         &self,
         handle: Arc<Handle>,
         options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
+        floors: Vec<Option<i64>>,
         batches: Vec<Bytes>,
     ) -> BoxFuture<'static, Vec<Appended>> {
-        let arrivals = options.into_iter().zip(batches);
-        let arrivals = arrivals.map(|((options, id), batch)| Arrival { options, batch, letter: None, id });
+        let mut floors = floors.into_iter();
+        let arrivals = options.into_iter().zip(batches).map(|((options, id), batch)| {
+            let floor = floors.next().flatten();
+            Arrival { options, batch, letter: None, id, floor }
+        });
         self.append_all(handle, arrivals.collect())
     }
 
@@ -151,7 +159,7 @@ impl Cursors {
     ) -> BoxFuture<'static, Vec<Appended>> {
         let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, options } = *letter;
-            Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }), id: None }
+            Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }), id: None, floor: None }
         });
         self.append_all(handle, arrivals.collect())
     }
@@ -179,6 +187,7 @@ impl Cursors {
         let mut outcomes = Vec::with_capacity(count);
         while !arrivals.is_empty()
             && !outcomes.contains(&Err(Unpublished::NotHere))
+            && !outcomes.contains(&Err(MAYBE_APPENDED))
             && let Some(length) = handle.of_queue.length().await
         {
             let taken = self.queue_some(&handle, &mut arrivals, Some(Room { length, max, is_upper_bound: false }));
@@ -217,13 +226,20 @@ impl Cursors {
                 outcomes.push(Ok(Taken::Known(resent)));
                 continue;
             }
+
+            // Apply recognises a record with a key. Any other resend fails rather than risk a second copy.
+            let mut note = handle.note(&arrival, now.latest_ms);
+            if failed.is_none() && note.once.is_none() && arrival.floor.is_some_and(|floor| !appended.covers(floor)) {
+                outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
+                continue;
+            }
+
             let surplus = room.as_mut().is_some_and(|room| !room.admits(&arrival));
             if surplus && room.as_ref().is_some_and(|room| room.is_upper_bound) {
                 arrivals.push_front(arrival);
                 break;
             }
 
-            let mut note = handle.note(&arrival, now.latest_ms);
             let Arrival { options, batch, letter, .. } = arrival;
             if surplus {
                 note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };
@@ -276,7 +292,7 @@ async fn outcome(handle: &Handle, taken: Result<Taken, Unpublished>) -> Appended
     let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
     // Resending is safe: the next leader recognises the mark.
     if marked && matches!(outcome, Err(Refused::Unknown(_))) {
-        return Err(Unpublished::NotHere);
+        return Err(MAYBE_APPENDED);
     }
     let Committed { base_offset: offset, id, .. } = outcome.map_err(unpublished)?;
     let is_new = offset >= 0;

@@ -1,7 +1,7 @@
 //! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the
 //! next leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
 //! `gateway::LEADER_TIMEOUT`. Records that look too old are read only once a writer asks for an id, so an idle log
-//! costs no read and a stream relies on no clock.
+//! costs no read and a stream relies on no clock. A deleted record takes its mark along.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,6 +46,8 @@ pub(in crate::cursors) struct Recent {
     until: Option<Instant>,
     /// The offsets of the tail that are not read.
     unread: Range<i64>,
+    /// Below this offset a record may be deleted, unreadable or too far back, so its mark is not known.
+    known_from: i64,
 }
 
 impl Recent {
@@ -61,6 +63,11 @@ impl Recent {
         self.marks.get(&Mark::of(&BatchFacts::read(batch).ok()?)?).copied()
     }
 
+    /// Whether a first copy at this offset or a later one would be found, once the whole tail is read.
+    pub(super) fn covers(&self, floor: i64) -> bool {
+        floor >= self.known_from
+    }
+
     /// Whether a message that is not found may be in the tail all the same.
     pub(super) fn is_partial(&self) -> bool {
         !self.unread.is_empty()
@@ -73,15 +80,18 @@ impl Recent {
         Some(next).filter(|next| !next.is_empty())
     }
 
-    /// Reads on, newest first, until a whole read is older than `oldest_ms`. Unreadable records count as not appended.
+    /// Reads on, newest first, until a whole read is older than `oldest_ms`.
     pub(super) async fn read_back(mut self, cursors: Cursors, local: Arc<LocalPartition>, oldest_ms: i64) -> Self {
         while let Some(Range { start: mut next, end }) = self.next_read() {
             let mut newest = i64::MIN;
             while next < end {
                 let offsets: Vec<i64> = (next..end).collect();
                 let Ok(found) = cursors.records(&local, &offsets, READ_BYTES).await else {
-                    return Self { unread: Range::default(), ..self };
+                    return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
                 };
+                if let Some(deleted) = found.missing.last() {
+                    self.known_from = self.known_from.max(deleted + 1);
+                }
                 for (offset, (_, batch)) in found.batches {
                     let Ok(facts) = BatchFacts::read_thinned(&batch) else { continue };
                     let id = local.raft().partition(|machine| machine.stream().id_of(offset, facts.max_timestamp));
@@ -118,7 +128,7 @@ pub(in crate::cursors) async fn read(cursors: Cursors, local: Arc<LocalPartition
     let (unread, has_young) = tail.unwrap_or_default();
 
     let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
-    let recent = Recent { marks: BTreeMap::new(), until, unread };
+    let recent = Recent { marks: BTreeMap::new(), until, known_from: unread.start, unread };
     if has_young { recent.read_back(cursors, local, oldest_ms).await } else { recent }
 }
 

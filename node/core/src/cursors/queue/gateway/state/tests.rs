@@ -71,7 +71,9 @@ fn only_a_publish_whose_publisher_hears_of_it_or_has_gone_expires() {
     let mut publish = |unconfirmed| {
         let (responder, outcome) = oneshot::channel();
         let message = Message { batch: Bytes::from_static(b"x"), options: Default::default(), unconfirmed };
-        state.publish(Waiting { message, id: None, since: Instant::now(), responder, doubt: None }, 0).unwrap();
+        state
+            .publish(Waiting { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, 0)
+            .unwrap();
         outcome
     };
     let (awaited, _confirmed) = (publish(true), publish(false));
