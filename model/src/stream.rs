@@ -25,13 +25,14 @@ mod rules;
 mod sizes;
 #[cfg(test)]
 mod tests;
+mod unsent;
 mod upgrade;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{
-    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Reply, Start, StreamRefusal, Take, Terms, When,
+    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Reply, Start, StreamRefusal, Take, Terms, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};

@@ -5,3 +5,4 @@ mod kafka;
 mod queues;
 mod redis;
 mod support;
+mod unsent;

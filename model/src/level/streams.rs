@@ -8,7 +8,7 @@ use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
     Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, RetentionPolicy, Rules, StreamLimits,
-    Terms, When,
+    Terms, Unsent, When,
 };
 
 impl Batch {
@@ -44,6 +44,7 @@ impl Change {
             Self::Claim(claim) => claim.terms.level(),
             Self::Letters(command) => command.level().max(V4),
             Self::Settle(receipts) => highest(receipts.iter().map(|receipt| receipt.verdict.level())).max(V4),
+            Self::GiveBack(Named(Unsent { token: _, from: _ })) => V5,
         }
     }
 }

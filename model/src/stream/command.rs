@@ -83,6 +83,8 @@ pub enum Change {
     Settle(Vec<Receipt>),
     /// Passes over unread messages.
     Skip(Ranges),
+    /// Takes back deliveries that were never sent.
+    GiveBack(Named<Unsent>),
 }
 
 /// Hands unread and due messages to a consumer, which owns them until they are acknowledged.
@@ -135,6 +137,14 @@ pub enum Count {
     Add,
     Keep,
     Set(u64),
+}
+
+/// The messages of one take or claim that have not left their gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unsent {
+    pub token: u64,
+    /// The messages below this offset were sent.
+    pub from: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

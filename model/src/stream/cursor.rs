@@ -119,6 +119,7 @@ impl Cursor {
                 self.has_room(limits::CURSOR_BYTES_SPARE, around)?;
                 self.settle(Verdict::Accept, ranges, around)?
             }
+            Change::GiveBack(Named(unsent)) => self.give_back(unsent),
             Change::Revive(count) => self.revive(count, around),
             Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
             Change::Letters(_) => return Err(ackset::AckSetRefusal::NotDead.into()),

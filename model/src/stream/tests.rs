@@ -4,6 +4,7 @@
 mod leases;
 mod naive;
 mod retention;
+mod unsent;
 mod upgraded;
 
 use std::collections::BTreeMap;

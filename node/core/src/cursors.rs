@@ -25,7 +25,7 @@ use model::GroupId;
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::AckSet;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use self::handle::{CURSOR, Handle};
 use self::queue::gateway::{Link, LinkKey};
@@ -39,6 +39,7 @@ pub use crate::peer::streams::{
     ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, PendingQuery, PullError, RangeBound,
     ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest, TrimStrategy,
 };
+pub use named::gateway::handover::Handover;
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
 pub use named::operate::{CursorAddress, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
@@ -91,6 +92,8 @@ struct Inner {
     keys_known: Arc<AtomicUsize>,
     keys_exempt: Arc<AtomicUsize>,
     lines: named::gateway::lines::Lines,
+    /// The places for the takes that are being given back.
+    giving_back: Semaphore,
     offers: watch::Sender<Offers>,
     work: mpsc::UnboundedSender<Work>,
     begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
@@ -117,6 +120,7 @@ impl Cursors {
             keys_exempt: Arc::default(),
             times: Mutex::default(),
             lines: named::gateway::lines::Lines::default(),
+            giving_back: Semaphore::new(named::gateway::handover::GIVEN_BACK_MAX),
             offers: watch::Sender::default(),
             work,
             begun: Mutex::new(Some(begun)),

@@ -1,6 +1,6 @@
 //! Takes a consumer's messages and sends them to an inbox, for pulls and pushes alike. The cursor's leader knows what
 //! is pending and when it is due; a flow remembers only what its heartbeats say.
-//! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is released.
+//! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl Sent {
 }
 
 impl Flow<'_> {
-    /// Asked before each take, since a message that is taken and cannot be sent loses one of its deliveries.
+    /// Asked before each take, since a message that cannot be sent costs two commits.
     pub fn permit(&self) -> Result<Permit<Read, NamedCursor>, StreamError> {
         self.client.session.authorize_key(Write, Some(self.inbox.subject()))?;
         if self.subscriber.is_some() {
@@ -152,7 +152,9 @@ impl Flow<'_> {
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit()?;
-        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest).await?;
+        let mut handover = client.cursors().handover();
+        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, &handover).await?;
+        let taken = page.entries.len();
 
         let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
@@ -160,25 +162,26 @@ impl Flow<'_> {
         for (entry, delivery) in page.entries.into_iter().zip(leased.deliveries) {
             unread -= u64::from(delivery.count == 1);
             client.output.wait_for_space().await;
-            let bytes = self.deliver(consumer, &entry, delivery, unread);
+            let Some(bytes) = self.deliver(consumer, &entry, delivery, unread) else { break };
+            let offset = entry.position.offset;
+            handover.note_sent(offset);
             round.messages += 1;
-            round.bytes += bytes.unwrap_or(0);
-
-            let verdict = match bytes {
-                None => LeaseVerdict::Release { delay_ms: 0 },
-                Some(_) if consumer.config.acks.ack_policy == AckPolicy::None => LeaseVerdict::Accept,
-                Some(_) => continue,
-            };
-            receipts.push(Receipt { offset: entry.position.offset, deliveries: delivery.count, verdict });
+            round.bytes += bytes;
+            if consumer.config.acks.ack_policy == AckPolicy::None {
+                receipts.push(Receipt { offset, deliveries: delivery.count, verdict: LeaseVerdict::Accept });
+            }
         }
-        drop((turn, budget));
+        if round.messages == taken {
+            handover.note_all_sent();
+        }
+        drop((handover, turn, budget));
 
         if !receipts.is_empty() {
             client.cursors().settle_leases(&permit, &receipts).await?;
         }
         futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
-        if receipts.iter().any(|receipt| receipt.verdict != LeaseVerdict::Accept) {
-            // A further take would only use up the deliveries of the same messages.
+        if round.messages < taken {
+            // A further take would get the same messages, and reach nobody either.
             return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
         }
         Ok(round)

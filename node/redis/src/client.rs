@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Operation;
 use node_core::access::{Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Read};
-use node_core::cursors::{Cursors, NamedCursor, StreamHandle};
+use node_core::cursors::{Cursors, Handover, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
 use parking_lot::Mutex;
 use tokio::sync::{SetOnce, watch};
@@ -15,8 +16,11 @@ use tokio::time::{Instant, sleep_until};
 use wire::resp::{Protocol, Reply};
 
 use super::Shared;
-use super::failure::{Failure, Result};
+use super::failure::{End, Failure, Result};
 use super::output::{Output, STEP_WITHIN};
+
+/// A client that has closed its side may still read, but not if its command has taken this long.
+const GONE_AFTER: Duration = Duration::from_secs(1);
 
 pub struct Client {
     pub shared: Arc<Shared>,
@@ -118,6 +122,17 @@ impl Client {
         drop(reply);
         // A client that has yet to log in gets no budget.
         self.output.buffer.reserve((!self.is_stranger()).then_some(&self.shared.budget)).await;
+    }
+
+    /// Counts the entries that a command has taken or claimed as delivered. If the client has given up on the command,
+    /// the connection ends instead, and the entries go back.
+    pub fn hand_over(&self, handover: &Handover, began: Instant) -> Result<()> {
+        let has_given_up = self.has_left.initialized() && !self.shared.is_stopping() && began.elapsed() >= GONE_AFTER;
+        if has_given_up && handover.can_give_back() {
+            return Err(Failure::End(End::Closed));
+        }
+        handover.note_all_sent();
+        Ok(())
     }
 
     /// A large request keeps the result for as long as it holds budget.

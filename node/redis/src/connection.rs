@@ -1,5 +1,6 @@
 //! One client connection: reading, running commands and writing, side by side in one task.
-//! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read.
+//! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read
+//! or a take that the client has given up on.
 use std::sync::Arc;
 
 use node_core::listening::{LINGER, linger};

@@ -57,6 +57,30 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
     assert_eq!(Vec::from_iter(views.iter().map(|view| view.unread)), [3, 0, 0, 0]);
 }
 
+#[tokio::test]
+async fn a_take_that_gets_no_answer_is_given_back() {
+    let node = start().await;
+    let cursors = node.rooms().queues.cursors();
+    let stream = create(node.rooms(), "jobs").await;
+    append(node.rooms(), &stream, "job").await;
+    let cursor = Permit::node(stream.cursor("workers"));
+    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+
+    let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
+    let abandoned = cursors.handover();
+    node.disk.set_fsync(SILENCE * 3, SILENCE * 3);
+    let _unanswered = timeout(SILENCE, cursors.take(&cursor, take.clone(), &abandoned)).await;
+    node.disk.set_fsync(Duration::ZERO, Duration::ZERO);
+    drop(abandoned);
+
+    let handover = cursors.handover();
+    until("the message", || async {
+        let page = cursors.take(&cursor, take.clone(), &handover).await.ok()?;
+        (page.entries.len() == 1).then_some(())
+    })
+    .await;
+}
+
 /// Kills all nodes but the one with this id.
 async fn leave_alone(nodes: Vec<Node>, id: i32) -> Node {
     let (mut kept, others): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| node.id == id);
@@ -79,16 +103,17 @@ async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_ta
     let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
     let of = ClaimTarget::Scan { from: Id::ZERO, count: 1, looks: 1 };
     let claim = ClaimRequest { consumer: "ann".to_owned(), of, terms: Terms::default() };
+    let handover = cursors.handover();
     assert_eq!(cursors.trim(&log, trim).await, Ok(0));
-    assert!(cursors.take(&cursor, take.clone()).await.expect("a page").entries.is_empty());
-    assert!(cursors.claim(&cursor, claim.clone()).await.expect("an answer").0.messages.is_empty());
+    assert!(cursors.take(&cursor, take.clone(), &handover).await.expect("a page").entries.is_empty());
+    assert!(cursors.claim(&cursor, claim.clone(), &handover).await.expect("an answer").0.messages.is_empty());
 
     let id = leader.id;
     let _alone = leave_alone(nodes, id).await;
     let (trimmed, taken, claimed) = tokio::join!(
         timeout(SILENCE, cursors.trim(&log, trim)),
-        timeout(SILENCE, cursors.take(&cursor, take)),
-        timeout(SILENCE, cursors.claim(&cursor, claim)),
+        timeout(SILENCE, cursors.take(&cursor, take, &handover)),
+        timeout(SILENCE, cursors.claim(&cursor, claim, &handover)),
     );
     assert!(trimmed.is_err() && taken.is_err() && claimed.is_err(), "{trimmed:?} {taken:?} {claimed:?}");
 }

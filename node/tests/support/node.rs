@@ -67,19 +67,27 @@ pub async fn start_with(change: impl FnOnce(&mut Config)) -> Node {
 pub async fn start_on(disk: SimDisk, change: impl FnOnce(&mut Config)) -> Node {
     let mut config = config();
     change(&mut config);
-    launch(disk, config, Extras::default()).await
+    launch(disk, config, Extras::default(), Formats::OURS).await
 }
 
 /// A node with its own settings of security.
 pub async fn start_secured(security: Security) -> Node {
-    launch(SimDisk::new(7), config(), security.into()).await
+    launch(SimDisk::new(7), config(), security.into(), Formats::OURS).await
 }
 
-async fn launch(disk: SimDisk, config: Config, extras: Extras) -> Node {
+/// A node with ports for Redis and NATS, of a build with these formats.
+pub async fn start_with_doors(formats: Formats) -> Node {
+    let mut extras = Extras::default();
+    extras.redis.bind = Some(super::free_address());
+    extras.nats.bind = Some(super::free_address());
+    launch(SimDisk::new(7), config(), extras, formats).await
+}
+
+async fn launch(disk: SimDisk, config: Config, extras: Extras, formats: Formats) -> Node {
     let id = i32::try_from(config.node_id).expect("a small number");
     let engine = Arc::new(OneDisk(disk.clone()));
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
-    let seams = Seams { net, clock, engine, formats: Formats::OURS };
+    let seams = Seams { net, clock, engine, formats };
     let running = node::Node::start_with(config, extras, seams).await.expect("a node that starts");
     until("a member", || async { running.rooms().cluster.readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
@@ -103,7 +111,7 @@ pub async fn start_three_with_extras(extras: &Extras, change: impl Fn(&mut Confi
         let mut config = Config { node_id, seeds, bootstrap_expect: 3, ..config() };
         config.listeners.peer.bind = *peer;
         change(&mut config);
-        launch(SimDisk::new(7), config, extras.clone())
+        launch(SimDisk::new(7), config, extras.clone(), Formats::OURS)
     });
     futures::future::join_all(starts).await
 }

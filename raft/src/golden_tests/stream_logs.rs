@@ -36,6 +36,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-large-deletions", upgraded::large_deletions),
     ("5/log-eviction", upgraded::eviction),
     ("5/log-interest", upgraded::interest),
+    ("5/log-unsent", cursors::unsent),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -79,6 +80,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Change(_, Change::Letters(_)),
             Command::Change(_, Change::Settle(_)),
             Command::Change(_, Change::Skip(_)),
+            Command::Change(_, Change::GiveBack(_)),
         ]
     );
 

@@ -6,7 +6,7 @@ use model::named::Named;
 use model::stream::{
     Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
     Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RecordSize, RetentionPolicy,
-    Row, Rules, Run, Start, StreamLimits, Take, Terms, Upgraded, Value, When,
+    Row, Rules, Run, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -107,6 +107,7 @@ fn commands() {
             Letters: Change::Letters(ackset::Command::Sent { target: PLACE, through: 9 });
             Settle: Change::Settle(verdicts.map(|verdict| Receipt { offset: 300, deliveries: 2, verdict }).to_vec());
             Skip: Change::Skip(Ranges::of([(5, 300)]));
+            GiveBack: Change::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
         });
     });
 }

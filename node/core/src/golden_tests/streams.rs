@@ -3,7 +3,7 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
     Claimed, ConsumerConflict, ConsumerView, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView,
-    Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Usage,
+    Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Unsent, Usage,
 };
 
 use super::{check, pin, variants};
@@ -70,6 +70,7 @@ fn calls() {
             Settle: CursorCall::Settle(vec![Receipt { offset: 300, deliveries: 2, verdict: LeaseVerdict::Accept }]);
             Skip: CursorCall::Skip(Ranges::of([(5, 300)]));
             SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
+            GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
         });
     });
 }

@@ -7,7 +7,7 @@ use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
     Claimed, ConsumerView, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView, Terms,
-    Usage,
+    Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +89,8 @@ pub enum CursorCall {
         generation: u64,
         rules: Named<Rules>,
     },
+    /// From storage level 5 on.
+    GiveBack(Named<Unsent>),
 }
 
 /// A place between two records.
@@ -292,7 +294,7 @@ impl Call {
 }
 
 impl CursorCall {
-    fn consumer(&self) -> Option<&String> {
+    pub(crate) fn consumer(&self) -> Option<&String> {
         match self {
             Self::Take { take, .. } | Self::Pull { pull: Pull { take, .. }, .. } => Some(&take.consumer),
             Self::Claim { claim, .. } => Some(&claim.consumer),

@@ -1,7 +1,8 @@
 //! The pending entries of a group: XPENDING, XCLAIM and XAUTOCLAIM. Bounded: records are sent page by page.
-use model::stream::{Count, Pending, Position, Terms, When};
+use model::stream::{Claimed, Count, Id, Pending, Position, Terms, When};
 use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{ClaimRequest, ClaimTarget, NamedCursor, PendingQuery, StreamError};
+use tokio::time::Instant;
 use wire::resp::{Protocol, Reply, shown};
 
 use super::SENT;
@@ -99,12 +100,23 @@ impl<'a> Claimant<'a> {
     }
 
     /// A claim without records does not count as a delivery.
-    fn claim(&self, of: ClaimTarget) -> ClaimRequest {
+    async fn claim(
+        &self,
+        client: &Client,
+        cursor: &Permit<Read, NamedCursor>,
+        of: ClaimTarget,
+    ) -> Result<(Claimed, Option<Id>)> {
         let count = match self.terms.count {
             Count::Add if self.wants_only_ids => Count::Keep,
             count => count,
         };
-        ClaimRequest { consumer: self.consumer.to_owned(), of, terms: Terms { count, ..self.terms } }
+        let claim = ClaimRequest { consumer: self.consumer.to_owned(), of, terms: Terms { count, ..self.terms } };
+
+        let began = Instant::now();
+        let handover = client.cursors().handover();
+        let claimed = client.cursors().claim(cursor, claim, &handover).await?;
+        client.hand_over(&handover, began)?;
+        Ok(claimed)
     }
 
     async fn send(&self, client: &Client, cursor: &Permit<Read, NamedCursor>, claimed: &[Position]) -> Result<()> {
@@ -139,7 +151,7 @@ pub async fn claim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
 
     let cursor = client.group(Read, claimant.key, claimant.group)?;
-    let (claimed, _) = client.cursors().claim(&cursor, claimant.claim(ClaimTarget::Ids(ids))).await?;
+    let (claimed, _) = claimant.claim(client, &cursor, ClaimTarget::Ids(ids)).await?;
     claimant.send(client, &cursor, &claimed.messages).await?;
     Ok(SENT)
 }
@@ -160,8 +172,7 @@ pub async fn auto_claim(client: &Client, mut words: Words<'_>) -> Result<Reply> 
     let looks = count.checked_mul(LOOKS).filter(|looks| *looks > 0).ok_or_else(|| Failure::err("COUNT must be > 0"))?;
 
     let cursor = client.group(Read, claimant.key, claimant.group)?;
-    let (claimed, next) =
-        client.cursors().claim(&cursor, claimant.claim(ClaimTarget::Scan { from, count, looks })).await?;
+    let (claimed, next) = claimant.claim(client, &cursor, ClaimTarget::Scan { from, count, looks }).await?;
     client.put(Reply::ArrayOf(3)).await;
     client.put(id_reply(next.unwrap_or_default())).await;
     claimant.send(client, &cursor, &claimed.messages).await?;

@@ -1,6 +1,6 @@
 //! XREAD and XREADGROUP: look at each key, and if none has entries, wait for any of them and look again.
-//! Invariants: only waits are cancelled, never a take; entries that a consumer has taken reach it, or its connection
-//! ends.
+//! Invariants: only waits are cancelled, never a take; entries that a consumer has taken are sent to it, or are given
+//! back and its connection ends.
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, ready, try_join_all};
@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{
-    ClaimRequest, ClaimTarget, NamedCursor, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle,
+    ClaimRequest, ClaimTarget, Handover, NamedCursor, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle,
     TakeRequest,
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -117,8 +117,10 @@ fn parse(mut words: Words<'_>, verb: Verb) -> Result<(Options<'_>, Vec<Source<'_
 pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool) -> Result<Reply> {
     let (options, mut sources) = parse(words, verb)?;
     let keys: Vec<&str> = sources.iter().map(|source| source.key).collect();
-    let until = options.block.filter(|_| may_block).map(|block| Instant::now() + block);
-    let mut reader = Reader { client, options, until, is_first: true };
+    let began = Instant::now();
+    let until = options.block.filter(|_| may_block).map(|block| began + block);
+    let handover = client.cursors().handover();
+    let mut reader = Reader { client, handover: &handover, options, began, until, is_first: true };
     reader.check(&keys).await?;
 
     let mut blocked = None;
@@ -141,6 +143,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         }
         if !news.is_empty() {
             drop(blocked);
+            client.hand_over(&handover, began)?;
             return send(client, news).await;
         }
         let Some(until) = until else { return Ok(Reply::NullArray) };
@@ -181,7 +184,9 @@ async fn send(client: &Client, news: Vec<(&str, Found<'_>)>) -> Result<Reply> {
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     client: &'a Client,
+    handover: &'a Handover,
     options: Options<'a>,
+    began: Instant,
     /// Set if the command may block.
     until: Option<Instant>,
     is_first: bool,
@@ -300,8 +305,12 @@ impl<'a> Reader<'a> {
         let mut seen = ReadWatermark::default();
         if !self.is_down(&cursor.stream) {
             let Options { count, needs_ack, .. } = self.options;
-            let page = cursors.take(&cursor, TakeRequest { consumer: member.consumer.to_owned(), count }).await?;
+            let take = TakeRequest { consumer: member.consumer.to_owned(), count };
+            // Accepted entries cannot go back, so those of NOACK are handed over by themselves.
+            let own = cursors.handover();
+            let page = cursors.take(&cursor, take, if needs_ack { self.handover } else { &own }).await?;
             if !needs_ack {
+                self.client.hand_over(&own, self.began)?;
                 cursors.accept(&cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
             }
             if !page.entries.is_empty() {
@@ -328,7 +337,7 @@ impl<'a> Reader<'a> {
             let of = ClaimTarget::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
             let claim =
                 ClaimRequest { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
-            let (claimed, goes_on) = self.client.cursors().claim(cursor, claim).await?;
+            let (claimed, goes_on) = self.client.cursors().claim(cursor, claim, self.handover).await?;
             next = goes_on.filter(|_| self.client.output.keep(size_of_val(&claimed.messages[..])).is_ok());
             owned.extend(claimed.messages);
         }

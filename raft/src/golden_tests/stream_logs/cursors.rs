@@ -4,7 +4,7 @@ use model::cursor::ackset::{self, CursorId, Ranges};
 use model::named::Named;
 use model::stream::{
     Change, Claim, Command, Count, CursorRef, Id, LeaseVerdict, Leases, OrderedBy, Receipt, RetentionPolicy, Rules,
-    Start, StreamLimits, Take, Terms, When,
+    Start, StreamLimits, Take, Terms, Unsent, When,
 };
 
 use super::replay::Log;
@@ -163,6 +163,24 @@ pub(super) fn leases(log: &mut Log<'_>) {
     log.change(cursor, [Change::Configure(Named(leased(2, cumulative)))]);
     log.change(cursor, [Change::Take(Take { skipped: Ranges::of([(3, 4)]), ..log.plan("bob", &[7, 8, 9]) })]);
     log.change(cursor, [settle(&[8], 1, LeaseVerdict::Accept)]);
+}
+
+pub(super) fn unsent(log: &mut Log<'_>) {
+    let give_back = |token, from| Change::GiveBack(Named(Unsent { token, from }));
+    log.set_limits(StreamLimits::default());
+    log.produce(4);
+    for (name, rules) in [("workers", leased(1, short_leases())), ("group", Rules::default())] {
+        let cursor = log.open(name, rules);
+        let taken = log.index;
+        log.take(cursor, "ann", &[0, 1, 2]);
+        log.change(cursor, [give_back(taken, 1)]);
+        log.take(cursor, "bob", &[1, 3]);
+        log.change(cursor, [give_back(taken, 1)]);
+
+        let claimed = log.index;
+        log.claim(cursor, "bob", &[0], Terms::default());
+        log.change(cursor, [give_back(claimed, 0)]);
+    }
 }
 
 pub(super) fn work_queue(log: &mut Log<'_>) {

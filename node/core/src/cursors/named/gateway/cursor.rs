@@ -2,15 +2,15 @@
 //! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, is_topic_name};
-use model::stream::{Claimed, ConsumerView, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
+use model::stream::{Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
 
 use super::{LOOKUPS_MAX, StreamError, unexpected};
 use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
 use crate::cursors::letters::keeps_letters;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{
-    ClaimRequest, ClaimTarget, CursorStart, Cursors, NamedCursor, Page, PendingQuery, ReadWatermark, StreamHandle,
-    TakeRequest,
+    ClaimRequest, ClaimTarget, CursorStart, Cursors, Handover, NamedCursor, Page, PendingQuery, ReadWatermark,
+    StreamHandle, TakeRequest,
 };
 use crate::peer::streams::{Call, CursorCall, Outcome};
 
@@ -77,11 +77,19 @@ impl Cursors {
     }
 
     /// Hands unread messages to a consumer, which is added if it is new. Never waits; the page is empty only if no
-    /// message can be handed out. Dropping the future takes nothing back.
-    pub async fn take(&self, cursor: &Permit<Read, NamedCursor>, take: TakeRequest) -> Result<Page, StreamError> {
-        let call = cursor.call(CursorCall::Take { take, token: rand::random() });
+    /// message can be handed out.
+    pub async fn take(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        take: TakeRequest,
+        handover: &Handover,
+    ) -> Result<Page, StreamError> {
+        let token = rand::random();
         loop {
-            let page = self.page(&cursor.stream, call.clone()).await?;
+            let page = match handover.call(cursor, token, CursorCall::Take { take: take.clone(), token }).await? {
+                (Outcome::Page(packed), parts) => Page::unpack(packed, &parts),
+                (other, _) => return Err(unexpected(&other)),
+            };
             if !page.entries.is_empty() || page.left == 0 {
                 return Ok(page);
             }
@@ -114,6 +122,7 @@ impl Cursors {
         &self,
         cursor: &Permit<Read, NamedCursor>,
         claim: ClaimRequest,
+        handover: &Handover,
     ) -> Result<(Claimed, Option<Id>), StreamError> {
         let parts = match &claim.of {
             ClaimTarget::Ids(ids) if ids.len() > LOOKUPS_MAX => {
@@ -125,8 +134,14 @@ impl Cursors {
         let mut all = Claimed::default();
         let mut goes_on = None;
         for of in parts {
-            let claim = ClaimRequest { consumer: claim.consumer.clone(), of, terms: claim.terms };
-            match self.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?.0 {
+            let token = rand::random();
+            let part = ClaimRequest { consumer: claim.consumer.clone(), of, terms: claim.terms };
+            let call = CursorCall::Claim { claim: part, token };
+            let (outcome, _) = match claim.terms.count {
+                Count::Add => handover.call(cursor, token, call).await?,
+                Count::Keep | Count::Set(_) => self.call(&cursor.stream, cursor.call(call)).await?,
+            };
+            match outcome {
                 Outcome::Claimed(claimed, next) => {
                     all.messages.extend(claimed.messages);
                     all.dropped.extend(claimed.dropped);

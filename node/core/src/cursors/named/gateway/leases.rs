@@ -8,7 +8,7 @@ use model::stream::{Receipt, Rules};
 use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{ByteLimit, CursorStart, Cursors, Leased, NamedCursor, Page, TakeRequest};
+use crate::cursors::{ByteLimit, CursorStart, Cursors, Handover, Leased, NamedCursor, Page, TakeRequest};
 use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
 
 impl Cursors {
@@ -59,9 +59,10 @@ impl Cursors {
         take: TakeRequest,
         fit: ByteLimit,
         note: u128,
+        handover: &Handover,
     ) -> Result<(Page, Leased), StreamError> {
-        let pull = CursorCall::Pull { pull: Pull { take, fit, note }, token: rand::random() };
-        match self.call(&cursor.stream, cursor.call(pull)).await? {
+        let token = rand::random();
+        match handover.call(cursor, token, CursorCall::Pull { pull: Pull { take, fit, note }, token }).await? {
             (Outcome::Pulled(packed, leased), parts) => Ok((Page::unpack(packed, &parts), leased)),
             (other, _) => Err(unexpected(&other)),
         }

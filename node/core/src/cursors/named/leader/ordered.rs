@@ -93,7 +93,12 @@ impl Windows {
             }
             Change::RemoveConsumer(_) => window.touch(0, i64::MAX),
             // These may bring back messages that the window has passed, or end the order.
-            Change::Claim(_) | Change::Seek(_) | Change::Revive(_) | Change::Configure(_) | Change::Close => {
+            Change::Claim(_)
+            | Change::Seek(_)
+            | Change::Revive(_)
+            | Change::GiveBack(_)
+            | Change::Configure(_)
+            | Change::Close => {
                 self.0.remove(&which);
             }
             Change::AddConsumer(_) | Change::Letters(_) => {}
