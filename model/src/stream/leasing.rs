@@ -48,6 +48,12 @@ impl Cursor {
         self.identity.rules.delivery_limit.is_some_and(|limit| owner.deliveries >= limit.into())
     }
 
+    /// Whether a message still has the lease of its delivery, which no receipt has changed.
+    pub fn has_own_lease(&self, owner: &Owner) -> bool {
+        let own_ms = self.leases().map(|leases| leases.due_ms(owner.deliveries, owner.delivered_ms));
+        self.lease(owner.offset).is_some_and(|lease| Some(lease.due_ms) == own_ms)
+    }
+
     /// The deliveries so far of a message that may be delivered again.
     pub(super) fn repeatable(&self, offset: i64, now_ms: i64) -> Option<u64> {
         let (_, owner) = self.leased(offset)?;

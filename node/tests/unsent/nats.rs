@@ -1,4 +1,4 @@
-//! Pulls and pushes whose subscription ends before their messages are sent, of a consumer with `max_deliver: 1`.
+//! Pulls and pushes whose subscription ends before their messages are sent.
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};
@@ -22,7 +22,6 @@ fn prepare(node: &Node, mut config: Value) -> Nats {
 
     config["durable_name"] = "crew".into();
     config["ack_policy"] = "explicit".into();
-    config["max_deliver"] = 1.into();
     client.ask("CONSUMER.CREATE.jobs.crew", &json!({"config": config}));
     client
 }
@@ -37,9 +36,9 @@ fn assert_each_comes_once(client: &mut Nats, mut got: Vec<Message>) {
     assert_eq!(Vec::from_iter(got.iter().map(|job| job.body.as_str())), ["0", "1", "2", "3", "4"]);
 }
 
-async fn abandon_a_pull(formats: Formats, ack_wait: Duration) {
+async fn abandon_a_pull(formats: Formats, config: Value) {
     let node = start_with_doors(formats).await;
-    let mut client = prepare(&node, json!({"ack_wait": ack_wait.as_nanos()}));
+    let mut client = prepare(&node, config);
     node.disk.set_fsync(SLOW_SYNC, SLOW_SYNC);
     client.send("SUB dropped first\r\n");
     client.publish(&Message::new(NEXT, &JOBS.to_string()).replying_to("dropped"));
@@ -55,18 +54,23 @@ async fn abandon_a_pull(formats: Formats, ack_wait: Duration) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_whose_inbox_is_gone_uses_up_no_delivery() {
-    abandon_a_pull(Formats::OURS, Duration::from_secs(3_600)).await;
+    abandon_a_pull(Formats::OURS, json!({"max_deliver": 1})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_whose_inbox_is_gone_uses_up_no_delivery_at_level_4() {
-    abandon_a_pull(Formats::PREVIOUS, Duration::from_secs(3_600)).await;
+    abandon_a_pull(Formats::PREVIOUS, json!({"max_deliver": 1})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_that_is_over_before_its_take_is_committed_uses_up_no_delivery() {
+    abandon_a_pull(Formats::OURS, json!({"max_deliver": 2, "ack_wait": (SLOW_SYNC / 2).as_nanos()})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_beyond_the_end_of_its_subscription_uses_up_no_delivery() {
     let node = start_with_doors(Formats::OURS).await;
-    let mut client = prepare(&node, json!({"deliver_subject": "pushed"}));
+    let mut client = prepare(&node, json!({"deliver_subject": "pushed", "max_deliver": 1}));
     client.send("SUB pushed first\r\nUNSUB first 2\r\n");
     let got = vec![client.receive().unwrap(), client.receive().unwrap()];
 

@@ -12,7 +12,7 @@ use crate::peer::streams::CallError;
 
 const WAITING_MAX: usize = 4_096;
 /// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
-const TURN_MAX: usize = 512;
+pub(super) const TURN_MAX: usize = 512;
 
 type Responder<T> = oneshot::Sender<Result<T>>;
 

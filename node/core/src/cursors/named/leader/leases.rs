@@ -66,6 +66,22 @@ pub(super) fn until_due(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64
     Some(if is_due { Duration::ZERO } else { Duration::from_millis(first_ms.abs_diff(now_ms)) })
 }
 
+/// The commands by which no lease that counts against a delivery limit ends within `delay_ms`. Each delivery is
+/// prolonged at most once.
+pub(super) fn prolongations(machine: &PartitionMachine, now_ms: i64, delay_ms: i64) -> Vec<Command> {
+    let verdict = LeaseVerdict::Release { delay_ms };
+    let mut commands = Vec::new();
+    for (which, cursor) in machine.stream().cursors().filter(|(_, cursor)| cursor.rules().delivery_limit.is_some()) {
+        let ending = cursor.due(now_ms + delay_ms, machine.extent()).filter_map(|offset| cursor.leased(offset));
+        let receipts: Vec<Receipt> = ending
+            .filter(|(_, owner)| cursor.has_own_lease(owner))
+            .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict })
+            .collect();
+        commands.extend(receipts.chunks(PAGE_MAX).map(|some| Command::Change(which, Change::Settle(some.to_vec()))));
+    }
+    commands
+}
+
 /// The pending offsets whose record is gone, once they keep further messages from being handed out.
 fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterator<Item = i64> + 'a {
     let pending = cursor.owners(None, Id::ZERO).take(if cursor.credit() == 0 { PAGE_MAX } else { 0 });
@@ -178,8 +194,11 @@ impl Cursors {
             return Err(PullError::Reconfigured.into());
         }
 
-        if !retired.is_empty() {
-            let leased = Leased { dead: handle.settle(which, retired).await?, ..Leased::default() };
+        let has_retired = !retired.is_empty();
+        let dead = handle.settle(which, retired).await?;
+        // The first attempt of a repeated pull may have been committed meanwhile.
+        if has_retired && !handle.named(which, |cursor, _| cursor.knows(token))? {
+            let leased = Leased { dead, ..Leased::default() };
             return Ok((Outcome::Pulled(Packed { left: 1, ..Packed::default() }, leased), Vec::new()));
         }
 
@@ -201,7 +220,7 @@ impl Cursors {
             page.entries.retain(|entry| delivery(entry).is_some());
             let deliveries = page.entries.iter().filter_map(delivery).collect();
             let unread = cursor.unread_before(end, machine.stream(), machine.extent());
-            Leased { deliveries, unread, dead: Vec::new() }
+            Leased { deliveries, unread, dead }
         })?;
         let (packed, parts) = page.pack();
         Ok((Outcome::Pulled(packed, leased), parts))

@@ -2,13 +2,15 @@
 //! the waiting commands as one entry. Invariant: one entry is in flight at a time, so each plan sees all earlier ones.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::command::{Payload, Tag};
 use model::named::Named;
 use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::jobs::{Job, Waiting};
+use super::jobs::{Job, TURN_MAX, Waiting};
+use super::leases::prolongations;
 use super::ordered::{UNUSED, Windows};
 use super::takes::Planned;
 use crate::cursors::handle::commit;
@@ -16,12 +18,18 @@ use crate::cursors::{Cursors, Handle};
 use crate::peer::clock::TimeOfDay;
 use crate::peer::streams::CallError;
 
+/// After a turn of this length, a lease may end before its message has left the gateway.
+const STALL_MIN: Duration = Duration::from_millis(200);
+/// A gateway whose answer is lost asks again within this time.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
 impl Cursors {
     /// Never returns. A job that is dropped tells its caller to ask again.
     pub(in crate::cursors) async fn take_turns(self, handle: Arc<Handle>) {
         let raft = handle.local.raft();
         let mut status = raft.status();
         let mut term = 0;
+        let mut stall = Duration::ZERO;
         let mut windows = Windows::default();
         loop {
             let jobs = tokio::select! {
@@ -36,11 +44,28 @@ impl Cursors {
             if !leads || before != term {
                 windows.clear();
             }
-            if leads {
+            if before != term {
+                stall = STALL_MAX;
+            }
+            if leads && (stall < STALL_MIN || Box::pin(self.prolong(&handle, stall)).await) {
+                let began = Instant::now();
                 Box::pin(self.turn(&handle, &mut windows, jobs)).await;
+                stall = began.elapsed();
                 windows.show(&handle);
             }
         }
+    }
+
+    /// A lease runs from the proposal of its take. So after a stall the gateways get time to send the messages or give
+    /// them back, before those count as failed. Returns whether that is committed.
+    async fn prolong(&self, handle: &Handle, stall: Duration) -> bool {
+        let now_ms = self.clock().wall_ms();
+        // This commit and the waiting turn may be as slow again, and only the turn after them carries a give-back.
+        let delay_ms = (stall * 3).min(STALL_MAX).as_millis() as i64;
+        let commands = handle.machine(|machine| prolongations(machine, now_ms, delay_ms));
+        let Ok(mut commands) = commands else { return false };
+        commands.truncate(TURN_MAX);
+        commands.is_empty() || self.propose(handle, commands).await.is_some()
     }
 
     async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) {
@@ -51,7 +76,12 @@ impl Cursors {
             match job {
                 // Nobody would get the messages.
                 Job::Take(_, waiting) if waiting.responder.is_closed() => {}
-                Job::Take(which, waiting) => takes.entry(which).or_default().push(waiting),
+                Job::Take(which, waiting) => {
+                    // The gateway waits only for its last attempt, so no earlier one may get the messages.
+                    let of_cursor = takes.entry(which).or_default();
+                    of_cursor.retain(|earlier| earlier.token != waiting.token);
+                    of_cursor.push(waiting);
+                }
                 Job::Run(command, responder) => {
                     others.push(command);
                     responders.push(responder);
