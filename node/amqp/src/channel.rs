@@ -90,6 +90,8 @@ impl Drop for Channel {
         if let Mode::Transacting(transaction) = &mut self.mode {
             held.extend(std::mem::take(transaction).into_held());
         }
+        // A delivery that has not left the output is requeued without a failure.
+        held.retain(|one| self.session.output.buffer.has_sent(one.position));
         if !self.session.rooms().is_stopping() {
             acknowledge::lose(self.session.rooms(), &held);
         }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::time::{Instant, sleep};
-use wire::amqp::frame;
 use wire::amqp::method::{Method, basic, channel, confirm, connection};
+use wire::amqp::{Value, frame};
 
-use crate::amqp::frames::{Frames, listening, short, start};
+use crate::amqp::frames::{Frames, listening, rules, short, start};
 use crate::support::node::{start_with, until};
 
 /// A client's other threads, or its heartbeat, may keep sending after its connection.close.
@@ -45,6 +45,27 @@ async fn a_message_requeued_after_a_cancel_is_in_its_queue_before_close_ok() {
         client.ask(1, basic::Qos::default()).await;
         client.ask(1, channel::Close { reply_code: 200, ..Default::default() }).await;
         assert_eq!(other.declare("jobs", Default::default()).await.message_count, 1);
+    }
+}
+
+/// The get waits for the publish, which a slow disk holds up.
+#[tokio::test]
+async fn a_get_that_ends_after_its_channel_is_closed_is_no_failure_and_takes_nothing() {
+    let node = start().await;
+    let limit = || rules(&[("x-delivery-limit", Value::I32(0))]);
+    for (name, no_ack) in [("counted", false), ("taken", true)] {
+        let mut client = Frames::channel(&node).await;
+        client.declare(name, limit()).await;
+        node.disk.set_fsync(Duration::from_secs(1), Duration::from_secs(1));
+        client.publish_to(name, b"job").await;
+        client.send(1, basic::Get { queue: short(name), no_ack }).await;
+        let close = channel::Close { reply_code: 200, ..Default::default() };
+        assert_eq!(client.ask(1, close).await, channel::CloseOk {}.into());
+        node.disk.set_fsync(Duration::ZERO, Duration::ZERO);
+
+        client.open_channel(1).await;
+        client.ask(1, basic::Consume { queue: short(name), ..Default::default() }).await;
+        client.delivery().await;
     }
 }
 

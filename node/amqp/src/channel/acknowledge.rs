@@ -25,6 +25,8 @@ pub(super) struct Held {
     pub offset: i64,
     /// How often the message had failed before this delivery.
     pub failures: u32,
+    /// Where the delivery begins in the connection's output.
+    pub position: u64,
     pub traced: Option<Box<Traced>>,
     /// `None` for a message of basic.get, which no prefetch limit counts.
     pub _slot: Option<Slot>,

@@ -128,9 +128,15 @@ impl Channel {
                 self.put(basic::GetEmpty {});
                 return Ok(());
             };
+            // The client has not waited for the message, which is requeued without a failure.
+            if self.commands.has_ended() {
+                self.watch(&subscription);
+                return Ok(());
+            }
             let traced = traced(self.session.rooms(), &queue, &delivered);
             let Delivered { offset, failures, .. } = delivered;
-            let held = Held { subscription: Arc::new(subscription), offset, failures, traced, _slot: None };
+            let position = self.session.output.buffer.position();
+            let held = Held { subscription: Arc::new(subscription), offset, failures, position, traced, _slot: None };
             let Some((content, properties)) = readable(&delivered, &queue) else {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;

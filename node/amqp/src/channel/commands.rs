@@ -27,6 +27,11 @@ impl Commands {
         self.head.take()
     }
 
+    /// Whether the client has closed the channel or lost its connection, though commands may still wait.
+    pub(super) fn has_ended(&self) -> bool {
+        self.inbox.is_closed()
+    }
+
     pub(super) fn try_next(&mut self) -> Option<Command> {
         self.head.take().or_else(|| self.inbox.try_recv().ok())
     }

@@ -178,6 +178,8 @@ impl Channel {
 
     pub(super) fn consumer_event(&mut self, event: ConsumerEvent) -> Result<()> {
         match event {
+            // No client would read the message, which is requeued without a failure when the channel ends.
+            ConsumerEvent::Delivery(..) if self.commands.has_ended() => {}
             ConsumerEvent::Delivery(tag, message) => {
                 self.check_consumer(&tag)?;
                 self.deliver(tag, message);
@@ -214,7 +216,9 @@ impl Channel {
         let traced = traced(self.session.rooms(), &consumer.queue, &message);
         let Delivered { offset, failures, .. } = message;
         let slot = self.unacked.slot.clone();
-        let held = Held { subscription: consumer.subscription.clone(), offset, failures, traced, _slot: Some(slot) };
+        let position = self.session.output.buffer.position();
+        let held =
+            Held { subscription: consumer.subscription.clone(), offset, failures, position, traced, _slot: Some(slot) };
         let Some((content, properties)) = readable(&message, &consumer.queue) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };

@@ -2,6 +2,7 @@
 //! Owns the account of what the client has not read. Invariant: `put` never waits, and the bytes of one `put` lie
 //! together. Knows no protocol.
 use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{io, mem};
 
@@ -42,6 +43,8 @@ pub struct WriteBuffer<B = Vec<u8>> {
     /// The socket has accepted all of them.
     written: Notify,
     is_slow: SetOnce<()>,
+    /// All bytes that the socket has accepted.
+    sent: AtomicU64,
 }
 
 #[derive(Default)]
@@ -49,6 +52,8 @@ struct State<B> {
     queued: B,
     /// The bytes that the writer has taken, until it has written them all.
     writing: usize,
+    /// All bytes that the writer has taken.
+    taken: u64,
     /// The client's part of the budget, reserved or shared, is held until the client has caught up.
     reserved: Vec<MemoryPermit>,
     reserved_bytes: usize,
@@ -114,6 +119,17 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             state.share = self.closes_beyond.as_ref().map(Budget::fair_share);
         }
         true
+    }
+
+    /// The number of bytes that were put so far.
+    pub fn position(&self) -> u64 {
+        let state = self.state.lock();
+        state.taken + state.queued.len() as u64
+    }
+
+    /// Whether the socket has accepted a byte that was put at or after a [`Self::position`].
+    pub fn has_sent(&self, position: u64) -> bool {
+        self.sent.load(Ordering::Relaxed) > position
     }
 
     /// Waits until fewer than `bytes` are queued, or the buffer is closed. Cancel safe.
@@ -224,6 +240,7 @@ impl<B: EncodeTarget> WriteBuffer<B> {
     fn take_queued(&self) -> (B, bool) {
         let mut state = self.state.lock();
         state.writing = state.queued.len();
+        state.taken += state.writing as u64;
         if mem::take(&mut state.has_waiters) {
             self.emptied.notify_waiters();
         }
@@ -234,10 +251,12 @@ impl<B: EncodeTarget> WriteBuffer<B> {
     async fn write_step(&self, writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<usize> {
         let mut done = 0;
         while done < bytes.len().min(STEP_BYTES) {
-            match writer.write(&bytes[done..]).await? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                accepted => done += accepted,
+            let accepted = writer.write(&bytes[done..]).await?;
+            if accepted == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
             }
+            done += accepted;
+            self.sent.fetch_add(accepted as u64, Ordering::Relaxed);
             self.progressed.notify_one();
         }
         Ok(done)
@@ -323,6 +342,20 @@ mod tests {
 
         assert!(waits(first.write_all(&mut sink(), pending, pending)).await);
         assert!(!waits(second.reserve(Some(&budget))).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_sent_once_the_socket_has_its_first_byte() {
+        let buffer: WriteBuffer = WriteBuffer::default();
+        let (_client, mut server) = duplex(4);
+        let positions = ["one", "two", "three"].map(|message| {
+            let position = buffer.position();
+            buffer.put_line(message);
+            position
+        });
+        assert!(waits(buffer.write_all(&mut server, pending, pending)).await);
+        assert_eq!(positions.map(|position| buffer.has_sent(position)), [true, true, false]);
+        assert_eq!(buffer.position(), 11);
     }
 
     #[tokio::test(start_paused = true)]
