@@ -191,6 +191,8 @@ impl Pool {
         }
         self.running = JoinSet::new();
         if let Ok(Ok(())) = timeout(CLOSE_TIME, self.settle_all(&mut consumer)).await {
+            // Under a policy's delivery limit, the close would count a failure for each message that the pool holds.
+            consumer.link.send(basic::RecoverAsync { requeue: true });
             consumer.link.close().await;
         }
         Ok(())

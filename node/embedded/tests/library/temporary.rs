@@ -19,6 +19,22 @@ async fn the_suite_passes_on_a_temporary_broker() {
     flotilla.close().await.unwrap();
 }
 
+#[tokio::test]
+async fn a_pool_that_stops_costs_no_attempt_under_a_delivery_limit() {
+    let broker = Temporary::start().await.unwrap();
+    let jobs = Flotilla::connect(broker.amqp()).await.unwrap().queue("jobs").await.unwrap();
+    command(broker.admin(), &["policy", "set", "limit", "^jobs$", "delivery-limit=5"]);
+    jobs.publish_all(["running", "waiting"]).await.unwrap();
+
+    let mut pool = Pool::start(jobs.workers(1).grace(MOMENT), |_| std::future::pending());
+    pool.next().await;
+    pool.stop().await;
+
+    let mut pool = Pool::accepting(jobs.workers(1));
+    assert_eq!([pool.next().await.attempt(), pool.next().await.attempt()], [1, 1]);
+    pool.stop().await;
+}
+
 /// The test's only thread is blocked while kcat runs.
 #[tokio::test]
 async fn a_temporary_broker_serves_kafka_clients_until_it_is_dropped() {
