@@ -4,6 +4,7 @@
 pub mod acknowledged_stays;
 pub mod allowed_admitted;
 pub mod backup_covers;
+pub mod backup_restores;
 pub mod batches_whole;
 pub mod committed_durable;
 pub mod committed_stays;

@@ -35,6 +35,7 @@ pub const SOMETIMES: &[&str] = &[
     "a sleeping group's leader died and another was elected",
     "a write woke a group",
     "actors that panicked as told",
+    "backup of a last node that is not ready",
     "client served without a login",
     "client turned away without a login",
     "commit lost its coordinator",

@@ -36,6 +36,8 @@ pub enum Workload {
     Nats,
     /// Users and rules change, and all clients log in.
     Logins,
+    /// Backups are taken and restored, also those of a last surviving node.
+    Backups,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -45,6 +47,7 @@ impl Workload {
     fn percent(self) -> u64 {
         match self {
             Self::Log => 75,
+            Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
             Self::Probes | Self::Redis | Self::Library | Self::Nats => 33,
             // A run with logins has no upgrade, and hardly any damage.
@@ -84,14 +87,14 @@ impl DrawOptions {
     }
 }
 
-/// The workloads of `seed`: at least one.
+/// The workloads of `seed`: at least one with clients.
 pub fn of(seed: u64) -> Workloads {
     let is_drawn = |workload: &Workload| mix(mix(seed ^ SALT) ^ (*workload as u64)) % 100 < workload.percent();
     let mut drawn: Workloads = Workload::value_variants().iter().copied().filter(is_drawn).collect();
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
-    if drawn.is_empty() {
+    if drawn.iter().all(|workload| *workload == Workload::Backups) {
         drawn.insert(Workload::Log);
     }
     drawn
@@ -109,6 +112,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Library => seed % 6 == 4 && !is_closed,
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
+        Workload::Backups => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

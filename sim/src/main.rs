@@ -4,6 +4,7 @@
 #![deny(unsafe_code)]
 
 mod administrator;
+mod archivist;
 mod checker;
 mod clock;
 mod cluster;

@@ -136,6 +136,11 @@ impl Probe {
         self.orphans.note(fault);
     }
 
+    /// Every entry that was seen committed.
+    pub fn committed(&self) -> &CommittedStays {
+        &self.committed
+    }
+
     /// Looks at the world after a step.
     pub fn look(&mut self, at: Duration, views: &[View], disks: &Disks, history: &mut History) {
         if history.violations.len() >= VIOLATIONS_MAX {

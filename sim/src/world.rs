@@ -10,7 +10,9 @@ use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::administrator::Administrator;
+use crate::archivist::Archivist;
 use crate::checker::backup_covers::BackupCovers;
+use crate::checker::backup_restores::RESTORED;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::ready_serves::ReadyServes;
 use crate::checker::stored_read::StoredIsRead;
@@ -158,6 +160,7 @@ impl World {
         let mut backups = BackupCovers::default();
         let mut streams = StreamsAgree::default();
         let mut ready_serves = ReadyServes::default();
+        let mut archivist = schedule.has(Workload::Backups).then(|| Archivist::new(self.rng.random()));
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
                 let states = lookout.states(&self.views());
@@ -186,6 +189,9 @@ impl World {
             streams.look(self.now(), &views, &mut self.history.borrow_mut());
             if let Some(administrator) = &mut administrator {
                 administrator.act(self.now(), &views, &mut self.history.borrow_mut());
+            }
+            if let Some(archivist) = &mut archivist {
+                archivist.act(self.now(), &views, &self.disks, probe.committed(), &mut self.history.borrow_mut());
             }
             match stepped {
                 Ok(_) if fail_fast && !self.history.borrow().violations.is_empty() => break,
@@ -487,6 +493,9 @@ fn check(schedule: &Schedule, history: &mut History) {
     }
     if schedule.has(Workload::Logins) && history.logins.life(Credential::Anonymous).revoked.is_none() {
         history.violate(END, format!("logins were never required: {PROVES_NOTHING}"));
+    }
+    if schedule.has(Workload::Backups) && !history.counts().contains_key(RESTORED) {
+        history.violate(END, format!("no backup was restored: {PROVES_NOTHING}"));
     }
     if !history.violations.is_empty() {
         return;

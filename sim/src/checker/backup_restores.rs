@@ -1,0 +1,140 @@
+//! S18: each copy in a backup restores to a replica that starts after a power loss. A whole copy then has all that was
+//! acknowledged before the backup began. Any other, such as the last survivor's, has every committed entry that the
+//! disk of its node had synced by then, whether or not the node knew of the commit.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use model::command::{Payload, Tag};
+use model::retention::Segment;
+use model::{GroupId, NodeId, ReplicaId};
+use node_core::backup::ChosenReplica;
+use raft::backup::{Frame, Progress, Restore};
+use raft::{Group, Kind, Lane, RaftGroups, Transport, TransportError};
+use storage::engine::sim::SimDisk;
+
+use super::committed_stays::CommittedStays;
+use crate::cluster::View;
+use crate::disk::Disks;
+use crate::history::History;
+
+/// The name under which a run counts the copies that it has checked.
+pub const RESTORED: &str = "copies restored";
+
+/// What a backup holds of one Raft group.
+pub struct GroupCopy {
+    pub group: GroupId,
+    pub source: ChosenReplica,
+    pub frames: Vec<Frame>,
+}
+
+/// What one backup must hold.
+#[derive(Default)]
+pub struct BackupRestores {
+    groups: BTreeMap<GroupId, Expected>,
+}
+
+struct Expected {
+    kind: Kind,
+    /// The last entry that a leader has applied.
+    acknowledged: u64,
+    /// The last committed entry on the disk of each node.
+    synced: BTreeMap<NodeId, u64>,
+}
+
+impl BackupRestores {
+    /// Notes what the cluster holds when a backup begins.
+    pub fn begin(views: &[View], disks: &Disks, log: &CommittedStays) -> Self {
+        let mut groups = BTreeMap::new();
+        for group in views.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.rafts()) {
+            let nothing = Expected { kind: group.kind(), acknowledged: 0, synced: BTreeMap::new() };
+            let expected = groups.entry(group.id()).or_insert(nothing);
+            if let Some(leader) = Progress::of(&group).filter(|progress| progress.leads.is_some()) {
+                expected.acknowledged = expected.acknowledged.max(leader.applied);
+            }
+            if let Some(index) = last_synced(&group, disks, log) {
+                expected.synced.insert(group.replica().node(), index);
+            }
+        }
+        Self { groups }
+    }
+
+    /// Restores `copy` on an empty disk, and checks the result.
+    pub fn restore(&self, at: Duration, copy: GroupCopy, log: &CommittedStays, history: &mut History) {
+        let GroupCopy { group, source, frames } = copy;
+        // The group is younger than the backup.
+        let Some(expected) = self.groups.get(&group) else { return };
+        let synced = expected.synced.get(&source.node).copied().unwrap_or(0);
+        let due = if source.is_whole { expected.acknowledged } else { synced };
+
+        let disk = SimDisk::new(0);
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
+        let fault = match runtime.block_on(restore_and_start(&disk, group, expected.kind, frames)) {
+            Err(error) => Some(format!("cannot be restored: {error:#}")),
+            Ok(applied) if applied < due => Some(format!("ends with entry {applied}, and lacks entry {due}")),
+            Ok(_) => first_changed(&disk, group, due, log).map(|index| format!("has another entry {index}")),
+        };
+
+        history.count(RESTORED);
+        if let Some(fault) = fault {
+            history.violate(at, format!("S18 BackupRestores: the copy of group {group} {fault}: {source:?}"));
+        }
+    }
+}
+
+/// The last committed entry that the disk of a replica holds durably.
+fn last_synced(group: &Group, disks: &Disks, log: &CommittedStays) -> Option<u64> {
+    if !disks.holds_replica(group.replica(), group.id()) {
+        return None;
+    }
+    let node = group.replica().node().0;
+    let committed: Vec<_> = log.entries(group.id()).collect();
+    let mut newest_first = committed.into_iter().rev();
+    let found = newest_first.find(|(index, entry)| disks.durable(node, group.id(), *index).as_ref() == Some(*entry));
+    found.map(|(index, _)| index)
+}
+
+/// The first entry up to `due` that `disk` holds and that is not the committed one. A restore replaces memberships.
+fn first_changed(disk: &SimDisk, group: GroupId, due: u64, log: &CommittedStays) -> Option<u64> {
+    for (index, committed) in log.entries(group).take_while(|(index, _)| *index <= due) {
+        let header = Payload::from_bytes(committed.1.clone()).ok().and_then(|payload| payload.header().ok());
+        let is_membership = header.is_some_and(|header| header.tag == Tag::Membership);
+        if !is_membership && disk.durable(group, index).is_some_and(|held| held != *committed) {
+            return Some(index);
+        }
+    }
+    None
+}
+
+/// Returns the last entry that the restored replica has applied at its start.
+async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, frames: Vec<Frame>) -> anyhow::Result<u64> {
+    let replica = ReplicaId::new(NodeId(1), 1);
+    let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
+    let restore = Restore { group, kind, replica, voters: [replica].into(), segment: Segment::default() };
+    restore.write(&writer, &reader, &mut frames.into_iter().map(Ok)).await?;
+    disk.crash(0);
+
+    let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
+    let groups = RaftGroups::new(raft::Options::default(), writer, reader, Arc::new(NoPeers));
+    let applied = groups.open(group, kind, replica, None).await?.applied();
+    let index = *applied.borrow();
+    Ok(index)
+}
+
+struct NoPeers;
+
+impl Transport for NoPeers {
+    fn call(
+        &self,
+        node: NodeId,
+        _: Lane,
+        _: GroupId,
+        _: raft::Frame,
+    ) -> BoxFuture<'static, Result<raft::Frame, TransportError>> {
+        ready(Err(TransportError::Unreachable { node, reason: "the restored replica is alone".to_owned() })).boxed()
+    }
+}
