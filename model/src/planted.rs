@@ -96,6 +96,7 @@ bugs! {
     RefusalOvertaken = "a leader refuses a batch while its quorum is silent, and calls the next one out of order (librdkafka raises its epoch, and records double)",
     FinalizedUnasked = "the cluster stores at a new level before every node can read it (an upgrade that cannot be taken back)",
     BackupOfDeposed = "a backup believes a leader without asking a majority (it lacks what the next leader acknowledged)",
+    BackupEndsAtApplied = "a replica without a majority is copied only as far as it has applied (confirmed writes stay behind on its disk)",
     LostWakeUp = "readers that wait are not told of new records (liveness)",
     ReadyByMemory = "a node stays ready while it remembers a leader of the controller, though it reaches no majority",
     ForkUnnoticed = "an old copy of a data folder passes once it has synced as much as the original (a counter cannot tell later from forked)",

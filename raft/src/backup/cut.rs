@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::Out;
 use model::controller::Image;
+use model::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 use storage::LogEntry;
 use tokio::sync::OwnedMutexGuard;
@@ -33,7 +34,7 @@ pub struct Cut {
     group: Group,
     /// The index of the last applied entry.
     last: u64,
-    /// The last entry, applied or not. `None` in a cut of the past.
+    /// The last entry, applied or not. `None` in a cut of the past, and if that entry cannot be read.
     log_end: Option<Position>,
     hides_security: bool,
     content: Content,
@@ -77,9 +78,12 @@ impl Cut {
         drop(state);
 
         // A log whose end cannot be read still gives its applied entries.
-        let stored = group.reader().last(group.id()).ok().flatten().map(|(index, term)| Position { term, index });
-        let unapplied = stored.filter(|end| end.index > last.index);
-        let log_end = Some(unapplied.unwrap_or(last));
+        let log_end = group.reader().last(group.id()).ok().map(|stored| match stored {
+            Some((index, term)) if index > last.index && !planted::is(Bug::BackupEndsAtApplied) => {
+                Position { term, index }
+            }
+            _ => last,
+        });
         (Self { group: group.clone(), last: last.index, log_end, hides_security: false, content }, pause)
     }
 

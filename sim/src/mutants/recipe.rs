@@ -93,6 +93,7 @@ fn recipe(bug: Bug) -> Recipe {
         CommitWithoutQuorum => Recipe::new(&[Table], &[SLOW_DISKS, RESETS, DEATHS]),
         VotesUnkept | HighWatermarkAhead | DroppedTruncation => Recipe::new(&[Log], &[ISOLATION]),
         EndWithoutQuorum | BackupOfDeposed | SleepUnasked | SleepThroughEntries => Recipe::new(&[Log], &[DEPOSALS]),
+        BackupEndsAtApplied => Recipe::new(&[Log, Backups], &[RESTARTS]),
         FailedSyncAcknowledged => Recipe::new(&[Log], &[FAILED_SYNCS]),
         TablesAheadOfApplied | ProducersNotRestored => Recipe::new(&[Log], &[RESTARTS]),
         EpochsNotStored => Recipe::new(&[Log], &[DEATHS, TRANSFERS]),
