@@ -6,6 +6,7 @@ pub mod allowed_admitted;
 pub mod backup_covers;
 pub mod backup_restores;
 pub mod batches_whole;
+pub mod clock_outvoted;
 pub mod committed_durable;
 pub mod committed_stays;
 pub mod compacted_newest;

@@ -2,6 +2,7 @@
 //! results that the checkers read. Owns no part of the world.
 //! The `Debug` text of events enters the hash, so renaming their types or fields changes the hash of a seed.
 
+pub mod clocks;
 pub mod groups;
 pub mod library;
 pub mod logins;

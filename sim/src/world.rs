@@ -13,6 +13,7 @@ use crate::administrator::Administrator;
 use crate::archivist::Archivist;
 use crate::checker::backup_covers::BackupCovers;
 use crate::checker::backup_restores::RESTORED;
+use crate::checker::clock_outvoted::ClockOutvoted;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::ready_serves::ReadyServes;
 use crate::checker::stored_read::StoredIsRead;
@@ -160,6 +161,7 @@ impl World {
         let mut backups = BackupCovers::default();
         let mut streams = StreamsAgree::default();
         let mut ready_serves = ReadyServes::default();
+        let mut clocks = ClockOutvoted::default();
         let mut archivist = schedule.has(Workload::Backups).then(|| Archivist::new(self.rng.random()));
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
@@ -184,6 +186,7 @@ impl World {
             probe.look(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
             lookout.look(self.now(), &views, &mut self.history.borrow_mut());
             ready_serves.look(self.now(), &views, &self.network, &mut self.history.borrow_mut());
+            clocks.look(self.now(), &views, &mut self.history.borrow_mut());
             stored.look(self.now(), &views, &mut self.history.borrow_mut());
             backups.look(self.now(), &views, &mut self.history.borrow_mut());
             streams.look(self.now(), &views, &mut self.history.borrow_mut());

@@ -17,15 +17,16 @@ pub fn check(history: &History) -> Vec<String> {
         let offset = newest.entry((place.partition, &entry.key)).or_insert(place.offset);
         *offset = place.offset.max(*offset);
     }
-    // A clock jump may expire tombstones early.
-    let jumps = history.coverage().faults.contains_key("ClockJump");
+    let clocks = &history.queues.troubles.clocks;
     let start = |partition: &Partition| history.deleted.get(partition).map_or(0, |deleted| deleted.asked);
     let mut violations = Vec::new();
     for (place, (entry, at)) in table.acknowledged.iter().filter(|(place, _)| place.offset >= start(&place.partition)) {
         let replaced = newest[&(place.partition, entry.key.as_str())] > place.offset;
         let deleted = table.unknown.iter().any(|(partition, key)| (*partition, key) == (place.partition, &entry.key));
         let age = history.elapsed().saturating_sub(*at);
-        let expired = entry.number.is_none() && (jumps || age >= Duration::from_millis(TOMBSTONE_MS));
+        // The difference also covers a single leader whose time runs fast.
+        let is_old = || age + clocks.difference(*at, history.elapsed()) >= Duration::from_millis(TOMBSTONE_MS);
+        let expired = entry.number.is_none() && (is_old() || clocks.are_half_wrong(Duration::MAX));
         if !table.found.contains_key(place) && !replaced && !deleted && !expired {
             violations
                 .push(format!("{entry:?}, acknowledged at {place} {age:?} before the end, is gone and the newest"));

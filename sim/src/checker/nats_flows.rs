@@ -1,11 +1,12 @@
 //! L11: after healing, the workers of each consumer acknowledge every confirmed message of its filter, the work queue
-//! becomes empty, a compare-and-set wins, and core messages cross from one node to another. Two nodes whose
-//! clocks differ go by the earlier one, so a message that was pending by the later one waits for the difference.
+//! becomes empty, a compare-and-set wins, and core messages cross from one node to another. A redelivery may be
+//! late by a leader that knows no majority's time.
 
 use std::time::Duration;
 
 use crate::history::History;
 use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, Nats, STREAMS};
+use crate::history::troubles::Troubles;
 use crate::plan::{GRACE, heal_time};
 
 pub fn check(history: &History) -> Vec<String> {
@@ -17,7 +18,7 @@ pub fn check(history: &History) -> Vec<String> {
         return vec![format!("{stream} cannot be made, written or read")];
     }
 
-    let mut violations = if history.queues.troubles.has_undecided_clocks() { Vec::new() } else { unfinished(nats) };
+    let mut violations = unfinished(nats, &history.queues.troubles);
     if !nats.swaps.iter().any(|swap| swap.confirmed >= Some(heal_time() + GRACE)) {
         violations.push("no compare-and-set wins".to_owned());
     }
@@ -31,16 +32,19 @@ pub fn check(history: &History) -> Vec<String> {
     violations
 }
 
-fn unfinished(nats: &Nats) -> Vec<String> {
+fn unfinished(nats: &Nats, troubles: &Troubles) -> Vec<String> {
+    let may_wait = |stream: &str, number: usize| troubles.may_be_late(nats.logs[stream].entries[number].sent);
     let mut violations = Vec::new();
     for Consumer { stream, name, key } in CONSUMERS {
         let log = &nats.logs[stream];
         let mut wanted = log.confirmed().filter(|number| key.is_none_or(|key| key == log.entries[*number].key));
-        if let Some(number) = wanted.find(|number| !log.is_done(name, *number, Duration::MAX)) {
+        if let Some(number) =
+            wanted.find(|number| !log.is_done(name, *number, Duration::MAX) && !may_wait(stream, *number))
+        {
             violations.push(format!("{name} has not finished message {number} of {stream}: {:?}", log.entries[number]));
         }
     }
-    if !nats.remaining[CHORES].is_empty() {
+    if nats.remaining[CHORES].iter().any(|number| !may_wait(CHORES, *number)) {
         violations.push(format!("the work queue keeps the messages {:?}", nats.remaining[CHORES]));
     }
     violations
@@ -49,7 +53,7 @@ fn unfinished(nats: &Nats) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::sample::nats;
+    use crate::checker::sample::{at, nats, reading};
     use crate::fault::Fault;
 
     #[test]
@@ -64,8 +68,9 @@ mod tests {
         assert_eq!(check(&history).len(), 4);
 
         history.queues.troubles.note(heal_time(), &Fault::ClockJump { node: 3, by_ms: -3_600_000 });
-        assert_eq!(check(&history).len(), 4, "two nodes outvote the third");
         history.queues.troubles.note(heal_time(), &Fault::Truncate { node: 1 });
+        assert_eq!(check(&history).len(), 4, "a tie keeps the majority's time");
+        history.queues.troubles.clocks.note(at(40), reading(2, -3_600_000, 0), true);
         assert_eq!(check(&history).len(), 2, "only the messages may wait for a clock");
 
         history.nats.remaining.clear();

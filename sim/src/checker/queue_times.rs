@@ -1,5 +1,5 @@
 //! S10: no message expires before its time to live, and none is redelivered before its retry delay. The check allows
-//! for a node's time to run a little fast, because clocks drift and jump. Two leaders' clocks may differ by more.
+//! for a node's time to run a little fast, because clocks drift and jump, and for two leaders' clocks to differ.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn expired_early(queues: &Queues, number: usize, delivery: &Delivery) -> Option<
     let rule = queues.kind(publication.queue)?.ttl_ms;
     let ttl = Duration::from_millis(rule.into_iter().chain(publication.ttl_ms).min()?);
     let age = delivery.at.saturating_sub(publication.sent);
-    (at_most(age) < ttl && !queues.troubles.may_change_clocks(publication.sent, delivery.at)).then(|| {
+    (at_most(queues, publication.sent, delivery.at) < ttl).then(|| {
         format!("message {number} of {} is dead at the age of {age:?}, its time is {ttl:?}", publication.queue)
     })
 }
@@ -54,19 +54,20 @@ fn came_back_early(queues: &Queues, deliveries: &[&Delivery], delivery: &Deliver
     let is_last = all_known && failed.len() == delivery.failures as usize;
     let Some(last) = failed.iter().max().filter(|_| is_last) else { return false };
     let wait = first_ms.saturating_mul(1 << (failed.len() - 1).min(32)).min(max_ms);
-    let is_early = at_most(delivery.at.saturating_sub(*last)) < Duration::from_millis(wait);
-    is_early && !queues.troubles.may_change_clocks(*last, delivery.at)
+    at_most(queues, *last, delivery.at) < Duration::from_millis(wait)
 }
 
-/// The longest that `time` may measure on a node's clock.
-fn at_most(time: Duration) -> Duration {
-    time + time / FASTER_PART
+/// The longest that this span may measure on the leaders' clocks.
+fn at_most(queues: &Queues, from: Duration, until: Duration) -> Duration {
+    let time = until.saturating_sub(from);
+    (time + time / FASTER_PART).saturating_add(queues.troubles.may_be_early_by(from, until))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::sample::QueueSample;
+    use crate::checker::sample::{QueueSample, at, reading};
+    use crate::fault::Fault;
     use crate::history::queues::Outcome;
 
     #[test]
@@ -88,6 +89,23 @@ mod tests {
         assert!(check(&sample.history).is_empty());
         sample.history.queues.deliveries[second].at = Duration::from_millis(3_100);
         assert_eq!(check(&sample.history).len(), 1);
+    }
+
+    #[test]
+    fn only_a_difference_within_the_tolerance_excuses_an_early_expiry() {
+        for (ahead_ms, violations) in [(-1, 1), (-3_000, 0), (-3_600_000, 1)] {
+            let mut sample = QueueSample::default();
+            let number = sample.publish("brief", 10, Outcome::Confirmed);
+            let consumer = sample.consume(DEAD_LETTERS, 1);
+            sample.log(DEAD_LETTERS, number, Some("expired"));
+            sample.deliver(number, consumer, 11, 0);
+
+            let troubles = &mut sample.history.queues.troubles;
+            troubles.note(at(10), &Fault::Kill { node: 2 });
+            troubles.clocks.note(at(10), reading(2, ahead_ms, ahead_ms), true);
+            troubles.clocks.note(at(11), reading(1, 0, 0), true);
+            assert_eq!(check(&sample.history).len(), violations, "{ahead_ms}");
+        }
     }
 
     #[test]

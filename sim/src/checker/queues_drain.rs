@@ -1,6 +1,6 @@
 //! L7: after healing, every publish is confirmed, and consumers that only acknowledge empty every queue within seconds.
-//! The bound allows for the workload's retry delays of up to 0.8 s. If half of the clocks differ from the others, all
-//! nodes go by the earlier time, so a retry that was delayed by the later one waits for the difference.
+//! The bound allows for the workload's retry delays of up to 0.8 s. A retry may be late by a leader that knows no
+//! majority's time.
 
 use std::time::Duration;
 
@@ -22,11 +22,12 @@ pub fn check(history: &History) -> Vec<String> {
     let waits_for_clock = |number: usize| {
         let Some(settled) = last(number).and_then(|delivery| delivery.settled) else { return false };
         let is_delayed = queues.kind(queues.publications[number].queue).is_some_and(|kind| kind.retry_ms.is_some());
-        is_delayed && matches!(settled.verdict, Verdict::Failed) && queues.troubles.has_undecided_clocks()
+        is_delayed && matches!(settled.verdict, Verdict::Failed) && queues.troubles.may_be_late(settled.sent)
     };
 
-    let is_excused = queues.open().next().is_some() && queues.open().all(waits_for_clock);
-    if queues.drained.is_none_or(|at| at > workload_end() + DRAIN) && !is_excused {
+    // A message without a confirm may be the one that waits.
+    let is_excused = || queues.open().all(waits_for_clock) && (0..queues.publications.len()).any(waits_for_clock);
+    if queues.drained.is_none_or(|at| at > workload_end() + DRAIN) && !is_excused() {
         violations.push(format!("the queues were not empty by {:?}, but {:?}", workload_end() + DRAIN, queues.drained));
         violations.extend(queues.open().take(3).map(|number| match last(number) {
             Some(delivery) => format!("nobody is done with it: {}", queues.words(delivery)),

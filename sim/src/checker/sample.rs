@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::stream::Id;
 
+use crate::history::clocks::Reading;
 use crate::history::groups::{Assignment, Fetch, Join, Outcome, Who};
 use crate::history::nats::{ARCHIVE, Arrival, CHORES, CONSUMERS, Notice, STREAMS, Swap};
 use crate::history::operation::Kind;
@@ -34,6 +35,11 @@ pub fn ledger() -> History {
 
 pub fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
+}
+
+/// A node whose own clock is right, and whose times are this far ahead.
+pub fn reading(node: u32, earliest_ms: i64, latest_ms: i64) -> Reading {
+    Reading { node, earliest_ms, latest_ms, ..Reading::default() }
 }
 
 /// A stream of so many entries of one key. Each is sent and confirmed at the second of its number.

@@ -1,7 +1,7 @@
 //! S21: a confirmed entry is stored once and stays until a limit or a removal deletes it, though gateways resend it and
 //! clients do with IDMP. An entry whose id was refused is not stored, and a dead entry has one dead letter.
 //! A leader knows a gateway's resend by the first copy, so a deleted copy excuses a second. IDMP keys expire by the
-//! leader's clock, so a clock's jump excuses a client's repeat.
+//! leader's clock, so two wrong clocks excuse a client's repeat.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     for (number, entry) in log.entries.iter().enumerate() {
         let answered = entry.confirmed.or(entry.refused).unwrap_or(Duration::MAX);
-        let may_expire = entry.is_repeated && history.queues.troubles.may_change_clocks(Duration::ZERO, answered);
+        let may_expire = entry.is_repeated && history.queues.troubles.clocks.are_half_wrong(answered);
         let may_double = may_expire || log.may_be_gone(number, answered);
         if entry.ids.len() > usize::from(entry.refused.is_none()) && !may_double {
             violations.push(format!("entry {number} is stored too often: {entry:?}"));

@@ -1,10 +1,11 @@
 //! The times at which faults may delay or lose the traffic of each node's clients. Faults of disks and of single
 //! partitions count against no node: it must serve its clients in spite of them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::clocks::Clocks;
 use crate::fault::Fault;
+use crate::plan::{GRACE, heal_time};
 
 /// How long after a fault the nodes may still consider each other down.
 const AFTERMATH: Duration = Duration::from_secs(3);
@@ -16,8 +17,6 @@ struct Trouble {
     until: Option<Duration>,
     /// The fault that ends this one.
     ending: Option<Fault>,
-    /// The fault sets a wall clock.
-    is_jump: bool,
 }
 
 #[derive(Default)]
@@ -25,10 +24,7 @@ pub struct Troubles {
     all: Vec<Trouble>,
     /// A node is damaged for good.
     has_lost_node: bool,
-    /// The nodes whose wall clock has jumped, and by how many milliseconds in all.
-    jumped: BTreeMap<u32, i64>,
-    /// Those of them that started while it was wrong, and so took it as it was.
-    misled: BTreeSet<u32>,
+    pub clocks: Clocks,
 }
 
 impl Troubles {
@@ -38,15 +34,9 @@ impl Troubles {
             self.all.iter_mut().filter(|trouble| trouble.until.is_none() && trouble.ending.as_ref() == Some(fault));
         over.for_each(|trouble| trouble.until = Some(at));
         self.has_lost_node |= fault.damages().is_some();
-        match *fault {
-            Fault::ClockJump { node, by_ms } => *self.jumped.entry(node).or_default() += by_ms,
-            Fault::Start { node } if self.jumped.get(&node).is_some_and(|ms| *ms != 0) => _ = self.misled.insert(node),
-            _ => {}
-        }
         let ending = fault.ending();
         let until = ending.is_none().then_some(at);
-        let is_jump = matches!(fault, Fault::ClockJump { .. });
-        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending, is_jump });
+        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending });
     }
 
     /// A node stopped by itself.
@@ -65,16 +55,20 @@ impl Troubles {
         self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
     }
 
-    /// Whether the right clocks may lack a majority: one has jumped and a node is lost, or two nodes go by wrong ones.
-    pub fn has_undecided_clocks(&self) -> bool {
-        (self.has_lost_node && !self.jumped.is_empty()) || self.misled.len() >= 2
+    /// Whether a delay that began at `since` or later may outlast the run. A leader without a majority's time has
+    /// stamped it by a fast clock, or still judges it by a slow one, for want of a lost node.
+    pub fn may_be_late(&self, since: Duration) -> bool {
+        let stays_tied = self.has_lost_node && self.clocks.expired_late_at >= Some(heal_time() + GRACE);
+        stays_tied || self.clocks.stamped_late_at >= Some(since) || self.clocks.are_half_wrong(Duration::MAX)
     }
 
-    /// Whether a time may have been set by one leader and judged by the next, whose clock differs: a clock has jumped,
-    /// and another fault falls into this time.
-    pub fn may_change_clocks(&self, from: Duration, until: Duration) -> bool {
-        let has_jumped = self.all.iter().any(|trouble| trouble.is_jump && trouble.from <= until);
-        has_jumped && self.all.iter().any(|trouble| !trouble.is_jump && trouble.meets(from, until))
+    /// How much too early a time may end that was set at `from`. The next leader's clock may differ, if a fault can
+    /// have changed the leader.
+    pub fn may_be_early_by(&self, from: Duration, until: Duration) -> Duration {
+        if self.clocks.are_half_wrong(until) {
+            return Duration::MAX;
+        }
+        if self.none(from, until) { Duration::ZERO } else { self.clocks.difference(from, until) }
     }
 
     /// Whether nothing at all was wrong in this time.
@@ -107,6 +101,7 @@ fn nodes(fault: &Fault) -> Option<[u32; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checker::sample::reading;
 
     #[test]
     fn a_trouble_lasts_until_a_while_after_its_end() {
@@ -121,16 +116,16 @@ mod tests {
     }
 
     #[test]
-    fn clocks_are_undecided_once_two_nodes_start_with_wrong_ones() {
-        let at = Duration::ZERO;
+    fn a_time_may_be_late_only_by_a_leader_without_the_time_of_a_majority() {
+        let at = Duration::from_secs;
         let mut troubles = Troubles::default();
-        for (node, by_ms) in [(1, 9_000), (2, 9_000), (3, 9_000), (3, -9_000)] {
-            troubles.note(at, &Fault::ClockJump { node, by_ms });
-        }
-        troubles.started(at, 1);
-        troubles.started(at, 3);
-        assert!(!troubles.has_undecided_clocks(), "node 2 ran through its jump, and node 3 was set right");
-        troubles.started(at, 2);
-        assert!(troubles.has_undecided_clocks());
+        troubles.clocks.note(at(9), reading(1, 0, 3_600_000), true);
+        troubles.clocks.note(at(20), reading(2, 0, 3_600_000), false);
+        assert!(troubles.may_be_late(at(9)) && !troubles.may_be_late(at(10)));
+
+        troubles.clocks.note(heal_time() + GRACE, reading(1, -3_600_000, 0), true);
+        assert!(!troubles.may_be_late(at(10)), "all nodes run, so a majority's time must be known");
+        troubles.note(at(15), &Fault::Truncate { node: 2 });
+        assert!(troubles.may_be_late(at(10)));
     }
 }
