@@ -6,13 +6,10 @@ use std::time::Duration;
 
 use model::GroupId;
 
-use super::SLACK;
 /// The time within which a sleeping replica must wake; see [`super::sleepers_agree::LATE`].
 pub use super::sleepers_agree::LATE;
+use super::{PAUSES_MIN, SLACK};
 use crate::fault::Fault;
-
-/// How often a replica's node or its leader's has stood still before [`SLACK`] counts.
-const PAUSES_MIN: usize = 3;
 
 /// For each sleeping replica whose leader is down: the leader's node, and since when.
 #[derive(Default)]

@@ -1,5 +1,5 @@
 //! S10: one consumer holds a message at a time. It holds the message until it settles it or its connection ends.
-//! Another consumer may get the message earlier only if a fault affects the node of either.
+//! Another consumer may get the message earlier only if the node of either has a fault, other than a short silence.
 
 use crate::history::History;
 use crate::history::queues::Delivery;
@@ -13,7 +13,8 @@ pub fn check(history: &History) -> Vec<String> {
             let heard = queues.consumer(one).heard;
             let has = |at| one.settled.map_or(heard > at, |settled| settled.sent > at && heard > at);
             let both = |other: &&&Delivery| {
-                let troubled = |delivery| queues.in_trouble(delivery, one.at, other.at);
+                let troubled =
+                    |delivery| queues.troubles.may_lose_consumers(queues.consumer(delivery).node, one.at, other.at);
                 has(other.at) && !troubled(one) && !troubled(other)
             };
             let both = deliveries[place + 1..].iter().find(both);

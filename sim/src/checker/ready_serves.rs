@@ -1,12 +1,13 @@
 //! S17 ReadyServes: a node that cannot exchange bytes with a running majority of the controller's voters says within
-//! two seconds that it is not ready. Pauses and slow links add up to five seconds to that.
+//! two seconds that it is not ready. A node that keeps standing still, or a link that is slow just then, adds up to
+//! five seconds to that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::GroupId;
 
-use super::{SLACK, majority};
+use super::{PAUSES_MIN, SLACK, majority};
 use crate::cluster::{State, View};
 use crate::fault::Fault;
 use crate::history::History;
@@ -18,15 +19,23 @@ const LOOK: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub struct ReadyServes {
     next_look: Duration,
-    /// Whether a fault has delayed heartbeats.
-    has_slack: bool,
+    /// How often each node was paused.
+    pauses: BTreeMap<u32, usize>,
+    /// The links that are slow, and when one was last. Heartbeats on their way outlive their sender.
+    slow: BTreeSet<(u32, u32)>,
+    slow_at: Option<Duration>,
     /// Since when each node has been ready and unable to serve.
     lying: BTreeMap<u32, Duration>,
 }
 
 impl ReadyServes {
     pub fn note(&mut self, fault: &Fault) {
-        self.has_slack |= matches!(fault, Fault::Pause { .. } | Fault::Slow { .. });
+        match *fault {
+            Fault::Pause { node } => *self.pauses.entry(node).or_default() += 1,
+            Fault::Slow { from, to, .. } => _ = self.slow.insert((from, to)),
+            Fault::Fast { from, to } => _ = self.slow.remove(&(from, to)),
+            _ => {}
+        }
     }
 
     pub fn look(&mut self, at: Duration, views: &[View], network: &Network, history: &mut History) {
@@ -35,7 +44,12 @@ impl ReadyServes {
         }
         self.next_look = at + LOOK;
 
-        let bound = if self.has_slack { NOTICED_WITHIN + SLACK } else { NOTICED_WITHIN };
+        if !self.slow.is_empty() {
+            self.slow_at = Some(at);
+        }
+        let stalls = self.pauses.values().any(|pauses| *pauses >= PAUSES_MIN);
+        let was_slow = self.slow_at.is_some_and(|slow_at| at <= slow_at + NOTICED_WITHIN + SLACK);
+        let bound = if stalls || was_slow { NOTICED_WITHIN + SLACK } else { NOTICED_WITHIN };
         for view in views {
             let node = view.node;
             if view.state != State::Up || can_serve(view, views, network) || !view.is_ready() {

@@ -9,6 +9,8 @@ use crate::plan::{GRACE, heal_time};
 
 /// How long after a fault the nodes may still consider each other down.
 const AFTERMATH: Duration = Duration::from_secs(3);
+/// How long the consumers of a silent node keep their messages and their places.
+const SILENCE: Duration = Duration::from_secs(5);
 
 struct Trouble {
     nodes: Option<[u32; 2]>,
@@ -17,6 +19,8 @@ struct Trouble {
     until: Option<Duration>,
     /// The fault that ends this one.
     ending: Option<Fault>,
+    /// The fault ends no client's connection, and holds up a node's heartbeats as long as its answers.
+    only_silences: bool,
 }
 
 #[derive(Default)]
@@ -36,7 +40,8 @@ impl Troubles {
         self.has_lost_node |= fault.damages().is_some();
         let ending = fault.ending();
         let until = ending.is_none().then_some(at);
-        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending });
+        let only_silences = matches!(fault, Fault::Pause { .. } | Fault::Reset { .. });
+        self.all.push(Trouble { nodes: nodes(fault), from: at, until, ending, only_silences });
     }
 
     /// A node stopped by itself.
@@ -53,6 +58,26 @@ impl Troubles {
     pub fn of(&self, node: u32, from: Duration, until: Duration) -> bool {
         let meets = |trouble: &Trouble| trouble.meets(from, until);
         self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
+    }
+
+    /// Like [`Self::of`], without the silences that are too short to cost the node's consumers anything. Faults that
+    /// overlap count as one, and each lasts through its aftermath. Beside any other fault of a node or a link, a
+    /// silence is not too short: a new leader waits only a second for a node that it still hears, or has never heard.
+    pub fn may_lose_consumers(&self, node: u32, from: Duration, until: Duration) -> bool {
+        let mut begin = Duration::ZERO;
+        let mut end = Duration::ZERO;
+        for trouble in self.all.iter().filter(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node))) {
+            if trouble.from > end {
+                begin = trouble.from;
+            }
+            end = end.max(trouble.until.map_or(Duration::MAX, |over| over + AFTERMATH));
+            let is_beside = |other: &Trouble| other.nodes.is_some() && !other.only_silences && other.meets(begin, end);
+            let is_grave = end - begin >= SILENCE || self.all.iter().any(is_beside);
+            if is_grave && begin <= until && end >= from {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether a delay that began at `since` or later may outlast the run. A leader without a majority's time has
@@ -113,6 +138,19 @@ mod tests {
         assert!(troubles.of(2, at(10), at(10)) && !troubles.of(2, at(12), at(20)));
         troubles.note(at(20), &Fault::Reset { one: 1, other: 3 });
         assert!(troubles.of(1, at(22), at(24)) && troubles.of(3, at(0), at(20)) && !troubles.of(3, at(24), at(30)));
+    }
+
+    #[test]
+    fn a_short_silence_costs_no_consumer_its_messages() {
+        let at = Duration::from_secs;
+        let mut troubles = Troubles::default();
+        troubles.note(at(5), &Fault::Pause { node: 2 });
+        troubles.note(at(6), &Fault::Resume { node: 2 });
+        assert!(!troubles.may_lose_consumers(2, at(0), at(99)));
+        troubles.note(at(8), &Fault::Reset { one: 1, other: 2 });
+        assert!(troubles.may_lose_consumers(2, at(5), at(5)) && !troubles.may_lose_consumers(1, at(0), at(99)));
+        troubles.note(at(9), &Fault::Kill { node: 3 });
+        assert!(troubles.may_lose_consumers(3, at(9), at(9)) && troubles.may_lose_consumers(1, at(8), at(8)));
     }
 
     #[test]
