@@ -1,7 +1,7 @@
 //! S21: a confirmed entry is stored once and stays until a limit or a removal deletes it, though gateways resend it and
 //! clients do with IDMP. An entry whose id was refused is not stored, and a dead entry has one dead letter.
-//! A leader knows a gateway's resend by the first copy, so a deleted copy excuses a second. IDMP keys expire by the
-//! leader's clock, so two wrong clocks excuse a client's repeat.
+//! A client's repeat, and a resend whose first copy is deleted, are known by a key that expires. They may be stored
+//! again only once half of the clocks are wrong.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     for (number, entry) in log.entries.iter().enumerate() {
         let answered = entry.confirmed.or(entry.refused).unwrap_or(Duration::MAX);
-        let may_expire = entry.is_repeated && history.queues.troubles.clocks.are_half_wrong(answered);
-        let may_double = may_expire || log.may_be_gone(number, answered);
+        let needs_key = entry.is_repeated || log.may_be_gone(number, answered);
+        let may_double = needs_key && history.queues.troubles.clocks.are_half_wrong(answered);
         if entry.ids.len() > usize::from(entry.refused.is_none()) && !may_double {
             violations.push(format!("entry {number} is stored too often: {entry:?}"));
         }
@@ -35,6 +35,7 @@ pub fn check(history: &History) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::checker::sample::{at, id, stream};
+    use crate::history::clocks::Reading;
 
     #[test]
     fn doubled_lost_and_refused_entries_are_seen() {
@@ -50,5 +51,21 @@ mod tests {
 
         history.streams.stream.entries[2].removed = Some(at(8));
         assert_eq!(check(&history).len(), 3, "a removed entry is not lost");
+    }
+
+    #[test]
+    fn neither_a_deleted_first_copy_nor_one_wrong_clock_excuses_a_second_copy() {
+        let mut history = stream(2);
+        let entries = &mut history.streams.stream.entries;
+        entries[0].removed = Some(at(0));
+        entries[0].ids.insert(id(8));
+        entries[1].is_repeated = true;
+        entries[1].ids.insert(id(9));
+
+        let wrong = |node| Reading { node, machine_ms: 3_600_000, own_ms: 3_600_000, ..Reading::default() };
+        history.queues.troubles.clocks.note(at(0), wrong(1), true);
+        assert_eq!(check(&history).len(), 2);
+        history.queues.troubles.clocks.note(at(0), wrong(2), true);
+        assert!(check(&history).is_empty());
     }
 }
