@@ -63,6 +63,8 @@ pub mod sample;
 pub mod sleepers_agree;
 pub mod stored_read;
 pub mod strangers_refused;
+pub mod stream_emptied;
+pub mod stream_moves;
 pub mod stream_once;
 pub mod stream_order;
 pub mod streams_agree;
@@ -119,9 +121,11 @@ pub const ALL: &[Checker] = &[
     ("S20 RevokedRefused", revoked_refused::check),
     ("S21 StoredOnce", stream_once::check),
     ("S21 IdsGrow", stream_order::check),
+    ("S21 EmptiedStays", stream_emptied::check),
     ("S21 SequenceStays", nats_stored::check),
     ("S22 CursorsApart", cursors_apart::check),
     ("S22 AcceptedStays", cursor_settled::check),
+    ("S22 MovesKeep", stream_moves::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S23 KeysInOrder", key_order::check),
     ("S23 HandlersEnd", library_cancels::check),

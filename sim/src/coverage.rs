@@ -82,6 +82,8 @@ pub const SOMETIMES: &[&str] = &[
     "replica quarantined",
     "snapshot installed",
     "static member replaced without a rebalance",
+    "stream trimmed",
+    "task moved in a transaction",
     "tenant admitted",
     "tenant refused",
     "user removed",

@@ -6,29 +6,38 @@
 use std::time::Duration;
 
 use crate::history::History;
+use crate::history::streams::Log;
 
 pub fn check(history: &History) -> Vec<String> {
     let (streams, log) = (&history.streams, &history.streams.stream);
     let mut violations = Vec::new();
-    for (number, entry) in log.entries.iter().enumerate() {
-        let answered = entry.confirmed.or(entry.refused).unwrap_or(Duration::MAX);
-        let needs_key = entry.is_repeated || log.may_be_gone(number, answered);
-        let may_double = needs_key && history.queues.troubles.clocks.are_half_wrong(answered);
-        if entry.ids.len() > usize::from(entry.refused.is_none()) && !may_double {
-            violations.push(format!("entry {number} is stored too often: {entry:?}"));
+    for of_stream in [log, &streams.tasks] {
+        for (number, entry) in of_stream.entries.iter().enumerate() {
+            if entry.ids.len() > usize::from(entry.refused.is_none()) && !may_double(history, of_stream, number) {
+                violations.push(format!("entry {number} is stored too often: {entry:?}"));
+            }
         }
+    }
 
+    for (number, entry) in log.entries.iter().enumerate() {
         let is_lost = streams.remaining.as_ref().is_some_and(|remaining| !remaining.contains(&number));
         if entry.confirmed.is_some() && is_lost && !log.may_be_gone(number, Duration::MAX) {
             violations.push(format!("entry {number} is lost: {entry:?}"));
         }
 
         let letters = streams.dead.iter().filter(|dead| **dead == number).count();
-        if letters > 1 && !may_double {
+        if letters > 1 && !may_double(history, log, number) {
             violations.push(format!("entry {number} has {letters} dead letters"));
         }
     }
     violations
+}
+
+fn may_double(history: &History, log: &Log, number: usize) -> bool {
+    let entry = &log.entries[number];
+    let answered = entry.confirmed.or(entry.refused).unwrap_or(Duration::MAX);
+    let needs_key = entry.is_repeated || log.may_be_gone(number, answered);
+    needs_key && history.queues.troubles.clocks.are_half_wrong(answered)
 }
 
 #[cfg(test)]

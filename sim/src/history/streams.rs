@@ -1,4 +1,4 @@
-//! What the clients of the stream, and of the queue that is ordered by key, sent and got. An entry is known by its
+//! What the clients of the streams, and of the queue that is ordered by key, sent and got. An entry is known by its
 //! number, which no client sends twice unless the server is asked to deduplicate it.
 
 use std::collections::BTreeSet;
@@ -58,6 +58,23 @@ pub struct Owned {
     pub at: Duration,
 }
 
+/// A confirmed trim of all entries, or a take that got none.
+#[derive(Clone, Copy, Debug)]
+pub struct Emptied {
+    /// The group of a take; `None` for a trim.
+    pub group: Option<&'static str>,
+    pub asked: Duration,
+    pub at: Duration,
+}
+
+/// The pending tasks, and then the retry stream, as a client has read them from this time on.
+#[derive(Clone, Debug)]
+pub struct Audit {
+    pub asked: Duration,
+    pub pending: BTreeSet<Id>,
+    pub copied: BTreeSet<usize>,
+}
+
 /// The entries of a stream or a queue.
 #[derive(Default)]
 pub struct Log {
@@ -72,6 +89,12 @@ pub struct Log {
 pub struct Streams {
     pub stream: Log,
     pub queue: Log,
+    /// The stream whose entries a worker moves to a retry stream.
+    pub tasks: Log,
+    pub audits: Vec<Audit>,
+    /// The stream that is emptied again and again.
+    pub scratch: Log,
+    pub emptied: Vec<Emptied>,
     pub owned: Vec<Owned>,
     /// The errors that the Redis door has answered.
     pub errors: BTreeSet<String>,

@@ -1,9 +1,12 @@
 //! The workload of streams, over the Redis door: two writers, a reader, a group with a delivery limit and dead letters,
 //! a group that is ordered by key, a group that nobody reads, and two that come and go. The seed picks the stream's
 //! limit. On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
+//! `moves` and `trims` play on streams of their own beside it.
 
 mod client;
 mod consume;
+mod moves;
+mod trims;
 mod write;
 
 use std::time::Duration;
@@ -22,9 +25,10 @@ use crate::checker::streams_drain;
 use crate::history::streams::{KEYED, LIMITED};
 use crate::operator::RoomCalls;
 use crate::plan::{GRACE, NODES, heal_time};
-use client::Client;
+use client::{Client, LogOf};
 
 const STREAM: &str = "events";
+const STREAM_LOG: LogOf = |streams| &mut streams.stream;
 const DEAD_LETTERS: &str = "rejects";
 const KEYS: u32 = 6;
 /// When the clients stop waiting for the groups to finish.
@@ -79,6 +83,8 @@ async fn play(seed: u64, limit: Limit, calls: RoomCalls, history: SharedHistory)
         probes::ordered::run(history.clone(), of_queue).boxed_local(),
     ];
     endless.extend([LIMITED, LIMITED, KEYED, KEYED].map(|group| consume::consume(client(), group).boxed_local()));
+    endless.push(moves::run([client(), client(), client()]).boxed_local());
+    endless.push(trims::run(client(), [client(), client(), client()]).boxed_local());
     let finishing = async {
         join_all([client(), client()].map(|writer| write::run(writer, limit))).await;
         drain(client()).await;
@@ -94,14 +100,8 @@ async fn play(seed: u64, limit: Limit, calls: RoomCalls, history: SharedHistory)
 async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
     admin::create(NODES, DEAD_LETTERS, 1, &[("retention.ms", "-1".to_owned())]).await;
     for group in [LIMITED, KEYED, "abandoned"] {
-        let create = format!("XGROUP CREATE {STREAM} {group} 0 MKSTREAM");
-        while let Err(error) = client.call(&create).await
-            && !error.starts_with("BUSYGROUP")
-        {
-            if now() >= writing_end() && error.contains("finalize") {
-                return false;
-            }
-            client.pause(100..300).await;
+        if !client.create_group(STREAM, group).await {
+            return false;
         }
     }
 
@@ -134,7 +134,7 @@ async fn drain(mut client: Client) {
     let numbers = |entries: Vec<_>| entries.into_iter().map(|(_, number)| number).collect::<Vec<usize>>();
     loop {
         client.pause(500..700).await;
-        let Ok(remaining) = client.entries(&format!("XRANGE {STREAM} - +")).await else { continue };
+        let Ok(remaining) = client.entries(STREAM_LOG, &format!("XRANGE {STREAM} - +")).await else { continue };
         let Ok(dead) = client.call(&format!("XRANGE {DEAD_LETTERS} - +")).await else { continue };
 
         let mut history = client.history.borrow_mut();

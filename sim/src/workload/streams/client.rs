@@ -11,6 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 
+use crate::history::streams::{Delivery, Log, Streams};
 use crate::plan::{NODES, REDIS_PORT, host};
 use crate::workload::client::LOGIN;
 use crate::workload::{PAUSE, SharedHistory, now};
@@ -25,10 +26,15 @@ pub enum Reply {
     List(Vec<Reply>),
 }
 
+/// Picks the history of one stream.
+pub type LogOf = fn(&mut Streams) -> &mut Log;
+
 pub struct Client {
     pub history: SharedHistory,
     pub rng: SmallRng,
     pub name: String,
+    /// The only node that the client connects to, if it has one.
+    pub node: Option<u32>,
     connection: Option<BufReader<TcpStream>>,
 }
 
@@ -56,7 +62,7 @@ impl Reply {
 
 impl Client {
     pub fn new(history: SharedHistory, rng: SmallRng) -> Self {
-        let mut client = Self { history, rng, name: String::new(), connection: None };
+        let mut client = Self { history, rng, name: String::new(), node: None, connection: None };
         client.vanish();
         client
     }
@@ -81,12 +87,52 @@ impl Client {
         Err(error)
     }
 
-    /// Sends a command that returns entries of the stream, and notes their ids.
-    pub async fn entries(&mut self, command: &str) -> Result<Vec<(Id, usize)>, String> {
+    /// Creates a group with its stream. Returns false if the upgrade is never finalized, as when a node is lost.
+    pub async fn create_group(&mut self, stream: &str, group: &str) -> bool {
+        let create = format!("XGROUP CREATE {stream} {group} 0 MKSTREAM");
+        while let Err(error) = self.call(&create).await
+            && !error.starts_with("BUSYGROUP")
+        {
+            if now() >= super::writing_end() && error.contains("finalize") {
+                return false;
+            }
+            self.pause(100..300).await;
+        }
+        true
+    }
+
+    /// Adds a new entry, and never repeats it.
+    pub async fn add(&mut self, log: LogOf, stream: &str) -> Result<(), String> {
+        let number = log(&mut self.history.borrow_mut().streams).send(0, now());
+        let reply = self.call(&format!("XADD {stream} * number {number}")).await?;
+        let mut history = self.history.borrow_mut();
+        let entry = &mut log(&mut history.streams).entries[number];
+        entry.confirmed = Some(now());
+        entry.ids.extend(reply.texts().into_iter().filter_map(id));
+        Ok(())
+    }
+
+    /// Sends a command that returns entries of a stream, and notes their ids.
+    pub async fn entries(&mut self, log: LogOf, command: &str) -> Result<Vec<(Id, usize)>, String> {
         let entries = self.call(command).await?.entries();
         for (id, number) in &entries {
-            self.history.borrow_mut().streams.stream.entries[*number].ids.insert(*id);
+            log(&mut self.history.borrow_mut().streams).entries[*number].ids.insert(*id);
         }
+        Ok(entries)
+    }
+
+    /// As [`Self::entries`], and notes each entry as delivered to the group.
+    pub async fn receive(
+        &mut self,
+        log: LogOf,
+        group: &'static str,
+        command: &str,
+    ) -> Result<Vec<(Id, usize)>, String> {
+        let asked = now();
+        let entries = self.entries(log, command).await?;
+        let delivery =
+            |&(id, number): &(Id, usize)| Delivery { group, consumer: self.name.clone(), number, id, asked, at: now() };
+        log(&mut self.history.borrow_mut().streams).deliveries.extend(entries.iter().map(delivery));
         Ok(entries)
     }
 
@@ -95,7 +141,7 @@ impl Client {
     }
 
     async fn connect(&mut self) -> std::io::Result<BufReader<TcpStream>> {
-        let node = host(self.rng.random_range(1..=NODES));
+        let node = host(self.node.unwrap_or_else(|| self.rng.random_range(1..=NODES)));
         TcpStream::connect((node.as_str(), REDIS_PORT)).await.map(BufReader::new)
     }
 

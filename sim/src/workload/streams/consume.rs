@@ -8,9 +8,9 @@ use model::stream::Id;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::STREAM;
 use super::client::{self, Client};
-use crate::history::streams::{Acknowledgement, Delivery, LIMITED, Owned, READER};
+use super::{STREAM, STREAM_LOG};
+use crate::history::streams::{Acknowledgement, LIMITED, Owned, READER};
 use crate::plan::heal_time;
 use crate::workload::now;
 
@@ -23,7 +23,8 @@ const POISON_EVERY: usize = 16;
 pub async fn read(mut client: Client) {
     let mut last = Id::ZERO;
     loop {
-        let read = receive(&mut client, READER, &format!("XREAD COUNT 8 BLOCK 2000 STREAMS {STREAM} {last}")).await;
+        let read =
+            client.receive(STREAM_LOG, READER, &format!("XREAD COUNT 8 BLOCK 2000 STREAMS {STREAM} {last}")).await;
         last = read.unwrap_or_default().last().map_or(last, |(id, _)| *id);
         client.pause(0..400).await;
     }
@@ -48,7 +49,7 @@ async fn round(client: &mut Client, group: &'static str) -> Result<(), String> {
         false => format!("XREADGROUP GROUP {group} {name} COUNT 4 BLOCK {BLOCK_MS} STREAMS {STREAM} >"),
     };
     let asked = now();
-    let mut entries = receive(client, group, &command).await?;
+    let mut entries = client.receive(STREAM_LOG, group, &command).await?;
     if is_claim && !entries.is_empty() {
         client.history.borrow_mut().count("entries claimed");
     }
@@ -68,15 +69,6 @@ async fn round(client: &mut Client, group: &'static str) -> Result<(), String> {
     }
     entries.retain(|(_, number)| group != LIMITED || !number.is_multiple_of(POISON_EVERY));
     if entries.is_empty() { Ok(()) } else { acknowledge(client, group, &entries).await }
-}
-
-async fn receive(client: &mut Client, group: &'static str, command: &str) -> Result<Vec<(Id, usize)>, String> {
-    let asked = now();
-    let entries = client.entries(command).await?;
-    let delivery =
-        |&(id, number): &(Id, usize)| Delivery { group, consumer: client.name.clone(), number, id, asked, at: now() };
-    client.history.borrow_mut().streams.stream.deliveries.extend(entries.iter().map(delivery));
-    Ok(entries)
 }
 
 async fn acknowledge(client: &mut Client, group: &'static str, entries: &[(Id, usize)]) -> Result<(), String> {
