@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::ReplicaId;
+use model::planted::{self, Bug};
 use parking_lot::Mutex;
 
 /// The number of reads that a replica has begun. Unlike a clock, it never gives two events the same time.
@@ -44,6 +45,7 @@ impl Reads {
 
     /// Whether a majority of `voters` has confirmed the read. The leader confirms its own.
     pub(crate) fn is_confirmed(&self, read: Round, leader: ReplicaId, voters: &BTreeSet<ReplicaId>) -> bool {
+        let read = if planted::is(Bug::OldAnswerConfirms) { Round::default() } else { read };
         let inner = self.0.lock();
         let confirms = |voter: &&ReplicaId| **voter == leader || inner.accepted.get(voter) >= Some(&read);
         voters.iter().filter(confirms).count() > voters.len() / 2

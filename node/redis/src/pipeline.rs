@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use model::GroupId;
+use model::planted::{self, Bug};
 use node_core::access::{Read, Write};
 use node_core::metrics::ApiLabel;
 use tokio::sync::mpsc;
@@ -231,7 +232,7 @@ impl<'a> Pipeline<'a> {
     /// added the job's successor. Within EXEC an XADD joins only those of its key, since any other may yet be denied.
     fn must_wait(&self, job: &Job) -> bool {
         match job.command.verb {
-            Verb::XAck => !self.logs.is_empty(),
+            Verb::XAck => !self.logs.is_empty() && !planted::is(Bug::AckOvertakesAdd),
             Verb::XAdd if job.is_in_exec => !job.arguments().name().is_ok_and(|key| self.logs.contains_key(key)),
             _ => false,
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::planted::{self, Bug};
 use model::{GroupId, ReplicaId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -202,6 +203,7 @@ impl SleepState {
     /// Stops or starts the ticks of an awake replica.
     pub(crate) fn set_resting(&self, raft: &Raft, rests: bool) {
         let mut inner = self.inner.lock();
+        let rests = rests || (inner.rests && planted::is(Bug::RestNeverEnds));
         if matches!(inner.state, State::Awake) && inner.rests != rests {
             inner.rests = rests;
             raft.runtime_config().tick(!rests);

@@ -19,6 +19,7 @@ const USUAL_EVERY: usize = 4;
 
 const ISOLATION: Lane = &["a node is isolated"];
 const DEPOSALS: Lane = &["a node is isolated", "a node is not heard", "a node is paused"];
+const PAUSES: Lane = &["a node is paused"];
 const SILENCES: Lane = &["a node does not hear", "a node is isolated", "a link is slow and lossy"];
 const LAGS: Lane = &["a link is slow and lossy", "two nodes lose each other", "a disk is slow"];
 const LASTING_CUT: Lane = &["one link stays cut"];
@@ -57,6 +58,8 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     let Recipe { workloads, lanes } = recipe(bug);
     let schedule = if bug == Bug::ForkUnnoticed {
         Schedule::fork()
+    } else if bug == Bug::OldAnswerConfirms {
+        focus::late_answers(seed, workloads)
     } else if (attempts + 1).is_multiple_of(USUAL_EVERY) || (lanes.is_empty() && attempts >= USUAL_EVERY) {
         nemesis::schedule(seed, NODES, workloads)
     } else {
@@ -105,6 +108,8 @@ fn recipe(bug: Bug) -> Recipe {
         ImageNotAwaited => Recipe::new(&[Admins], &[LAGS]),
         CreationForgotten => Recipe::new(&[Admins], &[RESETS, RESETS, SLOW_DISKS, SLOW_DISKS]),
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
+        RestNeverEnds => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
+        OldAnswerConfirms => Recipe::new(&[Log], &[]),
         PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
@@ -133,6 +138,8 @@ fn recipe(bug: Bug) -> Recipe {
         BornIgnored | EveryCursorPins | CheckpointForgetsOwners => Recipe::new(&[Redis], &[]),
         TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),
         AcceptedBeforeCommit | KeyFreedEarly => Recipe::new(&[Redis], &[NEW_LEADERS, DEPOSALS]),
+        AckOvertakesAdd => Recipe::new(&[Redis], &[DEATHS, LAGS]),
+        IdleUnconfirmed => Recipe::new(&[Redis], &[PAUSES]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
         ExpectationIgnored | SkipRemoves => Recipe::new(&[Nats], &[]),
         AcknowledgedUnhandled => Recipe::new(&[Library], &[]),

@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 use super::scenarios::ALL;
 use super::{SALT, every, play};
 use crate::draw::Workloads;
+use crate::fault::Fault;
 use crate::plan::{BEGIN_MS, HEAL_MS, NODES};
 use crate::schedule::{Act, Schedule, Setup};
 
@@ -30,6 +31,27 @@ pub fn schedule(seed: u64, workloads: Workloads, lanes: &[Lane], length_ms: u64)
 
     let heal_ms = (end_ms(&acts) + 1).max(until_ms).min(HEAL_MS);
     Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), fork: false }, ..Schedule::new(acts) }
+}
+
+/// A schedule in which each node in turn is not heard, and gets the answers to its last requests once it is replaced.
+pub fn late_answers(seed: u64, workloads: Workloads) -> Schedule {
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
+    let mut acts = Vec::new();
+    for (round, node) in (0..6).zip((1..=NODES).cycle()) {
+        let at_ms = BEGIN_MS + round * 3_200 + rng.random_range(0..500);
+        let until_ms = Some(at_ms + 2_400);
+        // The node must be replaced while it still believes in its quorum, so the cut follows the delay closely.
+        let cut_ms = at_ms + rng.random_range(20..200);
+        let delay_ms = rng.random_range(700..1_400);
+
+        let act =
+            |at_ms, fault| Act { scenario: "a node hears late and is not heard".to_owned(), at_ms, until_ms, fault };
+        for other in (1..=NODES).filter(|other| *other != node) {
+            acts.push(act(at_ms, Fault::Slow { from: other, to: node, delay_ms, loss: 0 }));
+            acts.push(act(cut_ms, Fault::Cut { from: node, to: other }));
+        }
+    }
+    Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
 }
 
 fn play_lane(lane: Lane, until_ms: u64, rng: &mut SmallRng) -> Vec<Act> {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
+use model::planted::{self, Bug};
 use model::stream::{Command, Head, IdRefusal, Reply, Rules, StreamRefusal, Usage};
 use tokio::time::timeout;
 
@@ -43,7 +44,7 @@ impl Handle {
 
     /// For a call that may find nothing to do: no commit then shows that this node still leads.
     async fn confirm_idle(&self) -> Result<()> {
-        self.confirm().await
+        if planted::is(Bug::IdleUnconfirmed) { Ok(()) } else { self.confirm().await }
     }
 
     async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
