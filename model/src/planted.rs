@@ -117,6 +117,7 @@ bugs! {
     KeyFreedEarly = "the next message of a key is delivered before the settlement of the last one is committed",
     ExpectationIgnored = "an append passes whatever it expects of its key's last record (both writers of a compare-and-set win)",
     SkipRemoves = "a work queue removes the messages that one consumer's filter passes over",
+    UnsentCounted = "a delivery that its node never sent counts against the delivery limit",
     AcknowledgedUnhandled = "the library acknowledges a message before its handler has ended (auto-ack: a failed job is lost)",
     HandlersOutliveLink = "the library lets its handlers run on after a lost connection, beside those of the next one",
 }

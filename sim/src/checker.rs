@@ -35,6 +35,7 @@ pub mod nats_flows;
 pub mod nats_order;
 pub mod nats_stored;
 pub mod nats_swaps;
+pub mod nats_unsent;
 pub mod offsets_dense;
 pub mod operations_end;
 pub mod operations_finish;
@@ -127,6 +128,7 @@ pub const ALL: &[Checker] = &[
     ("S22 AcceptedStays", cursor_settled::check),
     ("S22 MovesKeep", stream_moves::check),
     ("S22 OwnersKnow", cursor_owners::check),
+    ("S22 UnsentUncounted", nats_unsent::check),
     ("S23 KeysInOrder", key_order::check),
     ("S23 HandlersEnd", library_cancels::check),
     ("S24 OneWinner", nats_swaps::check),

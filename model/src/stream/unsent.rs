@@ -2,6 +2,7 @@
 //! Invariant: a delivery is known by its token, so a repeated or late command changes no other delivery.
 
 use super::{Cursor, Lease, Owner, Position, Unsent};
+use crate::planted::{self, Bug};
 
 impl Cursor {
     /// A message with a lease is due at once. Without one it is unread again, unless it was pending before.
@@ -13,7 +14,7 @@ impl Cursor {
         for message @ Position { offset, id } in messages.iter().copied() {
             let lease = self.lease(offset);
             let Some(owner) = self.owners.remove(id) else { continue };
-            let deliveries = owner.deliveries.saturating_sub(1);
+            let deliveries = owner.deliveries.saturating_sub(u64::from(!planted::is(Bug::UnsentCounted)));
             if deliveries == 0 && lease.is_none() {
                 unread.push(offset);
                 continue;

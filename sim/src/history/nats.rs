@@ -12,6 +12,8 @@ use super::streams::Log;
 pub const ARCHIVE: &str = "archive";
 pub const CHORES: &str = "chores";
 pub const STREAMS: [&str; 2] = [ARCHIVE, CHORES];
+/// The stream whose consumer delivers each message only once.
+pub const TICKETS: &str = "tickets";
 
 #[derive(Clone, Copy)]
 pub struct Consumer {
@@ -61,6 +63,10 @@ pub struct Nats {
     pub logs: BTreeMap<&'static str, Log>,
     /// The messages in each stream at its last reading, after the publishers had ended.
     pub remaining: BTreeMap<&'static str, Vec<usize>>,
+    /// The numbers of the tickets that have reached the worker.
+    pub tickets: Vec<usize>,
+    /// That worker's pulls which had no answer when their connection was lost.
+    pub pulls_cut: usize,
     pub swaps: Vec<Swap>,
     pub notices: Vec<Notice>,
     pub arrivals: Vec<Arrival>,

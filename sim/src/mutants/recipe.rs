@@ -142,6 +142,7 @@ fn recipe(bug: Bug) -> Recipe {
         IdleUnconfirmed => Recipe::new(&[Redis], &[PAUSES]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
         ExpectationIgnored | SkipRemoves => Recipe::new(&[Nats], &[]),
+        UnsentCounted => Recipe::new(&[Nats], &[SLOW_DISKS]),
         AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
         HandlersOutliveLink => Recipe::new(&[Library], &[LOST_CLIENTS, RESTARTS]),
         ForkUnnoticed => Recipe::new(&[], &[]),

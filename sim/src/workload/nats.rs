@@ -1,9 +1,11 @@
 //! The workload of the NATS door: publishers and pull workers on a stream that keeps everything and on a work queue,
 //! writers that compare and set the keys of a bucket, and a core publisher and subscriber on different nodes.
+//! `impatient` abandons its pulls.
 //! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
 
 mod bucket;
 mod client;
+mod impatient;
 mod notices;
 mod streams;
 
@@ -16,8 +18,8 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{SharedHistory, admin, now};
-use crate::checker::nats_flows;
-use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, STREAMS};
+use crate::checker::{nats_flows, nats_unsent};
+use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, STREAMS, TICKETS};
 use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
 
@@ -47,13 +49,13 @@ async fn play(seed: u64, history: SharedHistory) {
     }
     history.borrow_mut().tell(now(), "the streams, consumers and bucket of NATS exist");
 
-    let mut endless = vec![notices::run(client(), client()).boxed_local()];
+    let mut endless = vec![notices::run(client(), client()).boxed_local(), impatient::work(client()).boxed_local()];
     endless.extend([client(), client(), client()].map(|writer| bucket::run(writer).boxed_local()));
     for consumer in CONSUMERS {
         endless.extend([client(), client()].map(|worker| streams::work(worker, consumer).boxed_local()));
     }
     let finishing = async {
-        join_all([ARCHIVE, ARCHIVE, CHORES, CHORES].map(|stream| streams::publish(client(), stream))).await;
+        join_all([ARCHIVE, ARCHIVE, CHORES, CHORES, TICKETS].map(|stream| streams::publish(client(), stream))).await;
         drain(client()).await;
     };
     tokio::select! {
@@ -72,6 +74,7 @@ async fn prepare(mut client: Client, revisions_kept: u32) -> bool {
     };
     let mut requests = vec![stream(CHORES, "workqueue"), bucket::creation(revisions_kept), stream(ARCHIVE, "limits")];
     requests.extend(CONSUMERS.map(creation));
+    requests.extend([stream(TICKETS, "limits"), impatient::creation()]);
 
     for (request, body) in requests {
         while let Err(error) = client.call(&format!("$JS.API.{request}"), "", &body.to_string()).await {
@@ -106,7 +109,8 @@ async fn drain(mut client: Client) {
                 client.history.borrow_mut().nats.remaining.insert(stream, remaining);
             }
         }
-        if nats_flows::check(&client.history.borrow()).is_empty() {
+        let history = client.history.borrow();
+        if nats_flows::check(&history).is_empty() && nats_unsent::check(&history).is_empty() {
             return;
         }
     }
