@@ -32,9 +32,11 @@ pub mod members_intersect;
 pub mod metadata_linearizable;
 pub mod minority_bounded;
 pub mod nats_flows;
+pub mod nats_limits;
 pub mod nats_order;
 pub mod nats_stored;
 pub mod nats_swaps;
+pub mod nats_together;
 pub mod nats_unsent;
 pub mod offsets_dense;
 pub mod operations_end;
@@ -124,11 +126,13 @@ pub const ALL: &[Checker] = &[
     ("S21 IdsGrow", stream_order::check),
     ("S21 EmptiedStays", stream_emptied::check),
     ("S21 SequenceStays", nats_stored::check),
+    ("S21 LimitsHold", nats_limits::check),
     ("S22 CursorsApart", cursors_apart::check),
     ("S22 AcceptedStays", cursor_settled::check),
     ("S22 MovesKeep", stream_moves::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S22 UnsentUncounted", nats_unsent::check),
+    ("S22 CreatedTogether", nats_together::check),
     ("S23 KeysInOrder", key_order::check),
     ("S23 HandlersEnd", library_cancels::check),
     ("S24 OneWinner", nats_swaps::check),

@@ -22,6 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub type RoomCall = Box<dyn FnOnce(Rooms) -> BoxFuture<'static, ()>>;
 
 /// The clients' way to the rooms of a node.
+#[derive(Clone)]
 pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
 
 impl RoomCalls {

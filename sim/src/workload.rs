@@ -93,7 +93,7 @@ pub async fn run(
     let mut tasks = JoinSet::new();
     // First, so that the streams are among the partitions that faults pick.
     if has(Workload::Nats) {
-        tasks.spawn_local(nats::run(seed, history.clone()));
+        tasks.spawn_local(nats::run(seed, calls.clone(), history.clone()));
     }
     if has(Workload::Redis) {
         tasks.spawn_local(streams::run(seed, calls, history.clone()));

@@ -1,11 +1,11 @@
 //! L11: after healing, the workers of each consumer acknowledge every confirmed message of its filter, the work queue
-//! becomes empty, a compare-and-set wins, and core messages cross from one node to another. A redelivery may be
-//! late by a leader that knows no majority's time.
+//! and the interest stream become empty, a compare-and-set wins, and core messages cross from one node to another.
+//! A redelivery may be late by a leader that knows no majority's time.
 
 use std::time::Duration;
 
 use crate::history::History;
-use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, Nats, STREAMS};
+use crate::history::nats::{Arrival, CHORES, CONSUMERS, Consumer, LIMITED_CONSUMERS, NEWS, Nats};
 use crate::history::troubles::Troubles;
 use crate::plan::{GRACE, heal_time};
 
@@ -14,7 +14,7 @@ pub fn check(history: &History) -> Vec<String> {
     if !nats.is_played {
         return Vec::new();
     }
-    if let Some(stream) = STREAMS.into_iter().find(|stream| !nats.remaining.contains_key(stream)) {
+    if let Some(stream) = nats.read_streams().into_iter().find(|stream| !nats.remaining.contains_key(stream)) {
         return vec![format!("{stream} cannot be made, written or read")];
     }
 
@@ -35,8 +35,8 @@ pub fn check(history: &History) -> Vec<String> {
 fn unfinished(nats: &Nats, troubles: &Troubles) -> Vec<String> {
     let may_wait = |stream: &str, number: usize| troubles.may_be_late(nats.logs[stream].entries[number].sent);
     let mut violations = Vec::new();
-    for Consumer { stream, name, key } in CONSUMERS {
-        let log = &nats.logs[stream];
+    for Consumer { stream, name, key } in CONSUMERS.into_iter().chain(LIMITED_CONSUMERS) {
+        let Some(log) = nats.logs.get(stream) else { continue };
         let mut wanted = log.confirmed().filter(|number| key.is_none_or(|key| key == log.entries[*number].key));
         if let Some(number) =
             wanted.find(|number| !log.is_done(name, *number, Duration::MAX) && !may_wait(stream, *number))
@@ -44,8 +44,12 @@ fn unfinished(nats: &Nats, troubles: &Troubles) -> Vec<String> {
             violations.push(format!("{name} has not finished message {number} of {stream}: {:?}", log.entries[number]));
         }
     }
-    if nats.remaining[CHORES].iter().any(|number| !may_wait(CHORES, *number)) {
-        violations.push(format!("the work queue keeps the messages {:?}", nats.remaining[CHORES]));
+    for stream in [CHORES, NEWS] {
+        if let Some(kept) =
+            nats.remaining.get(stream).filter(|kept| kept.iter().any(|number| !may_wait(stream, *number)))
+        {
+            violations.push(format!("{stream} keeps the messages {kept:?}"));
+        }
     }
     violations
 }

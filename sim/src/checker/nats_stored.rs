@@ -1,10 +1,11 @@
 //! S21: a message with a PubAck has that sequence and no other, however often its `Nats-Msg-Id` is sent, and shares it
-//! with no other message. It stays in its stream, unless that is a work queue and a worker has acknowledged it.
+//! with no other message. It stays in its stream, unless a worker has acknowledged it in a work queue or an
+//! interest stream. Messages that no consumer wants do not push it out.
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
-use crate::history::nats::CHORES;
+use crate::history::nats::ARCHIVE;
 
 pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
@@ -22,7 +23,7 @@ pub fn check(history: &History) -> Vec<String> {
             }
 
             let is_gone = history.nats.remaining.get(stream).is_some_and(|remaining| !remaining.contains(&number));
-            let may_be_gone = *stream == CHORES && log.acknowledgements.iter().any(|one| one.number == number);
+            let may_be_gone = *stream != ARCHIVE && log.acknowledgements.iter().any(|one| one.number == number);
             if entry.confirmed.is_some() && is_gone && !may_be_gone {
                 violations.push(format!("message {number} of {stream} is lost: {entry:?}"));
             }
@@ -35,7 +36,7 @@ pub fn check(history: &History) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::checker::sample::nats;
-    use crate::history::nats::ARCHIVE;
+    use crate::history::nats::CHORES;
 
     #[test]
     fn lost_doubled_and_displaced_messages_are_seen() {

@@ -47,6 +47,8 @@ pub struct Clocks {
     /// When a leader without a majority's time last stamped by a fast clock, and when one last expired by a slow one.
     pub stamped_late_at: Option<Duration>,
     pub expired_late_at: Option<Duration>,
+    /// Whether any node without a majority's time has had a fast clock to stamp its clients' records by.
+    pub has_fast_stamps: bool,
 }
 
 impl Clocks {
@@ -67,6 +69,7 @@ impl Clocks {
             self.half_wrong_since.get_or_insert(at);
         }
 
+        self.has_fast_stamps |= earliest_ms < latest_ms && is_wrong(latest_ms);
         if leads && earliest_ms < latest_ms {
             if is_wrong(latest_ms) {
                 self.stamped_late_at = Some(at);

@@ -14,6 +14,14 @@ pub const CHORES: &str = "chores";
 pub const STREAMS: [&str; 2] = [ARCHIVE, CHORES];
 /// The stream whose consumer delivers each message only once.
 pub const TICKETS: &str = "tickets";
+/// The streams with limits: by interest and `max_msgs`, by `max_bytes`, and by `max_age`.
+pub const NEWS: &str = "news";
+pub const PARCELS: &str = "parcels";
+pub const FADING: &str = "fading";
+pub const PARCELS_BYTES_MAX: usize = 64 << 10;
+/// The padding of a parcel, by its key.
+pub const PARCEL_BYTES: [usize; 2] = [0, 4 << 10];
+pub const AGE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
 pub struct Consumer {
@@ -28,6 +36,33 @@ pub const CONSUMERS: [Consumer; 3] = [
     Consumer { stream: CHORES, name: "left", key: Some(0) },
     Consumer { stream: CHORES, name: "right", key: Some(1) },
 ];
+
+pub const LIMITED_CONSUMERS: [Consumer; 3] = [
+    Consumer { stream: NEWS, name: "late", key: Some(0) },
+    Consumer { stream: NEWS, name: "prompt", key: Some(1) },
+    Consumer { stream: PARCELS, name: "small", key: Some(0) },
+];
+
+/// A confirmed message of the stream with `max_age`.
+#[derive(Clone, Debug)]
+pub struct Fading {
+    pub sequence: u64,
+    pub sent: Duration,
+    /// When a client first saw that the stream begins behind it.
+    pub gone: Option<Duration>,
+}
+
+/// What the clients of the streams with limits saw, besides the messages in [`Nats::logs`].
+#[derive(Default)]
+pub struct Limits {
+    pub fading: Vec<Fading>,
+    /// For each listing of a stream's consumers, how many of those that exclude each other it had.
+    pub winners: Vec<(&'static str, usize)>,
+    /// Each `num_pending` of a consumer whose filter matches no message.
+    pub idle_pending: Vec<u64>,
+    /// Whether the cluster has reached the level for these streams.
+    pub is_played: bool,
+}
 
 /// One compare-and-set of a key of the bucket. Its number is the value that it writes.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +98,9 @@ pub struct Nats {
     pub logs: BTreeMap<&'static str, Log>,
     /// The messages in each stream at its last reading, after the publishers had ended.
     pub remaining: BTreeMap<&'static str, Vec<usize>>,
+    /// The bytes that each stream counted at that reading.
+    pub bytes: BTreeMap<&'static str, usize>,
+    pub limits: Limits,
     /// The numbers of the tickets that have reached the worker.
     pub tickets: Vec<usize>,
     /// That worker's pulls which had no answer when their connection was lost.
@@ -77,6 +115,15 @@ pub struct Nats {
 }
 
 impl Nats {
+    /// The streams that are read in the end.
+    pub fn read_streams(&self) -> Vec<&'static str> {
+        let mut streams = STREAMS.to_vec();
+        if self.limits.is_played {
+            streams.extend([NEWS, PARCELS]);
+        }
+        streams
+    }
+
     pub fn log(&mut self, stream: &'static str) -> &mut Log {
         self.logs.entry(stream).or_default()
     }

@@ -1,25 +1,27 @@
 //! The workload of the NATS door: publishers and pull workers on a stream that keeps everything and on a work queue,
 //! writers that compare and set the keys of a bucket, and a core publisher and subscriber on different nodes.
-//! `impatient` abandons its pulls.
+//! `impatient` abandons its pulls, and `limits` has the streams with limits.
 //! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
 
 mod bucket;
 mod client;
 mod impatient;
+mod limits;
 mod notices;
 mod streams;
 
 use std::time::Duration;
 
-use futures::future::{FutureExt, join_all};
+use futures::future::{FutureExt, join, join_all};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{SharedHistory, admin, now};
-use crate::checker::{nats_flows, nats_unsent};
-use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, STREAMS, TICKETS};
+use crate::checker::{nats_flows, nats_limits, nats_unsent};
+use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, LIMITED_CONSUMERS, TICKETS};
+use crate::operator::RoomCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
 
@@ -34,12 +36,12 @@ fn writing_end() -> Duration {
     heal_time() + GRACE
 }
 
-pub async fn run(seed: u64, history: SharedHistory) {
+pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     history.borrow_mut().nats.is_played = true;
-    let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, history))).await;
+    let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, calls, history))).await;
 }
 
-async fn play(seed: u64, history: SharedHistory) {
+async fn play(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x4A75);
     let revisions_kept = rng.random_range(1..=2);
     let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
@@ -54,8 +56,15 @@ async fn play(seed: u64, history: SharedHistory) {
     for consumer in CONSUMERS {
         endless.extend([client(), client()].map(|worker| streams::work(worker, consumer).boxed_local()));
     }
+    endless.extend([limits::fade(client()).boxed_local(), limits::compete(client()).boxed_local()]);
+    let [late, prompt, small] = LIMITED_CONSUMERS.map(|consumer| streams::work(client(), consumer).boxed_local());
+    // Until then the late consumer's messages must outlast every burst.
+    let late = sleep(writing_end().saturating_sub(now())).then(|()| late).boxed_local();
+    endless.extend([late, prompt, small]);
+
     let finishing = async {
-        join_all([ARCHIVE, ARCHIVE, CHORES, CHORES, TICKETS].map(|stream| streams::publish(client(), stream))).await;
+        let publishers = [ARCHIVE, ARCHIVE, CHORES, CHORES, TICKETS].map(|stream| streams::publish(client(), stream));
+        join(join_all(publishers), limits::write(client(), client(), calls).boxed_local()).await;
         drain(client()).await;
     };
     tokio::select! {
@@ -104,13 +113,15 @@ fn creation(Consumer { stream, name, key }: Consumer) -> (String, Value) {
 async fn drain(mut client: Client) {
     loop {
         client.pause(500..700).await;
-        for stream in STREAMS {
+        let names = client.history.borrow().nats.read_streams();
+        for stream in names {
             if let Ok(remaining) = streams::read(&mut client, stream).await {
                 client.history.borrow_mut().nats.remaining.insert(stream, remaining);
             }
         }
         let history = client.history.borrow();
-        if nats_flows::check(&history).is_empty() && nats_unsent::check(&history).is_empty() {
+        let unmet = [nats_flows::check(&history), nats_unsent::check(&history), nats_limits::check(&history)];
+        if unmet.iter().all(Vec::is_empty) {
             return;
         }
     }

@@ -1,6 +1,6 @@
-//! The clients of the streams. A publisher sends each message with its `Nats-Msg-Id` until it has a PubAck, and then
-//! sometimes once more. A worker pulls, and waits for the confirmation of each acknowledgement; before healing it also
-//! refuses messages, or vanishes with them.
+//! The clients of the streams. A publisher sends each message with its `Nats-Msg-Id` until it has a PubAck or the
+//! stream is full, and then sometimes once more. A worker pulls, and waits for the confirmation of each
+//! acknowledgement; before healing it also refuses messages, or vanishes with them.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::client::{Client, Message, publication};
 use super::writing_end;
-use crate::history::nats::Consumer;
+use crate::history::nats::{Consumer, PARCEL_BYTES, PARCELS};
 use crate::history::streams::{Acknowledgement, Delivery};
 use crate::plan::heal_time;
 use crate::workload::now;
@@ -23,8 +23,8 @@ pub async fn publish(mut client: Client, stream: &'static str) {
         client.pause(200..500).await;
         let key = client.rng.random_range(0..2);
         let number = client.history.borrow_mut().nats.log(stream).send(key, now());
-        let subject = format!("{stream}.{key}");
-        while send(&mut client, stream, &subject, number).await.is_none() || client.rng.random_bool(0.15) {
+        let is_unanswered = |error: String| !error.contains("maximum bytes exceeded");
+        while send(&mut client, stream, key, number).await.is_err_and(is_unanswered) || client.rng.random_bool(0.15) {
             client.pause(0..300).await;
         }
         if now() >= writing_end() {
@@ -33,15 +33,17 @@ pub async fn publish(mut client: Client, stream: &'static str) {
     }
 }
 
-async fn send(client: &mut Client, stream: &'static str, subject: &str, number: usize) -> Option<()> {
-    let payload = format!("{number}{}", ".".repeat(PADDING_BYTES));
-    let answer = client.call(subject, &format!("Nats-Msg-Id: {number}"), &payload).await.ok()?;
+pub async fn send(client: &mut Client, stream: &'static str, key: u32, number: usize) -> Result<(), String> {
+    let padding = if stream == PARCELS { PARCEL_BYTES[key as usize] } else { PADDING_BYTES };
+    let payload = format!("{number}{}", ".".repeat(padding));
+    let answer = client.call(&format!("{stream}.{key}"), &format!("Nats-Msg-Id: {number}"), &payload).await?;
+    let sequence = answer["seq"].as_u64().ok_or("the answer is no PubAck")?;
 
     let mut history = client.history.borrow_mut();
-    history.nats.see(stream, number, answer["seq"].as_u64()?);
+    history.nats.see(stream, number, sequence);
     history.nats.log(stream).entries[number].confirmed.get_or_insert(now());
     history.count(if answer["duplicate"] == true { "NATS duplicates refused" } else { "NATS messages confirmed" });
-    Some(())
+    Ok(())
 }
 
 pub async fn work(mut client: Client, consumer: Consumer) {
@@ -122,5 +124,6 @@ pub async fn read(client: &mut Client, stream: &'static str) -> Result<Vec<usize
             numbers.push(answer.number());
         }
     }
+    client.history.borrow_mut().nats.bytes.insert(stream, info["state"]["bytes"].as_u64().unwrap_or(0) as usize);
     Ok(numbers)
 }
