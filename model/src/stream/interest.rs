@@ -2,6 +2,8 @@
 //! Apply filters a record whose subject it can read. While it holds others, only the leader trims, behind its filters.
 //! Invariant: no record is pushed out for one that a filter has yet to see.
 
+use std::collections::BTreeMap;
+
 use super::{CursorRef, Extent, RetentionPolicy, StreamState, records};
 use crate::subject;
 
@@ -55,9 +57,20 @@ impl StreamState {
             && self.cursors.open.values().any(|cursor| !cursor.filter().is_empty())
     }
 
-    /// The trim that the leader owes once all filters have seen the records below `end`.
-    pub fn owed_trim(&self, end: i64, extent: Extent) -> Option<i64> {
-        let before = self.awaits_filters(extent).then(|| self.within_limits_from(end.max(extent.start), extent));
-        before.filter(|before| *before > extent.start)
+    /// The trim that the leader owes, once each cursor's filter has seen the records below its offset in `filtered`.
+    /// Only the records that all filters have seen count.
+    pub fn owed_trim(&self, filtered: &BTreeMap<CursorRef, i64>, extent: Extent) -> Option<i64> {
+        if !self.awaits_filters(extent) {
+            return None;
+        }
+
+        let mut end = extent.next;
+        for (which, cursor) in self.cursors().filter(|(_, cursor)| !cursor.filter().is_empty()) {
+            let start = extent.start.max(filtered.get(&which).copied().unwrap_or(0));
+            if let Some((unseen, _)) = cursor.unread(Extent { start, ..extent }).next() {
+                end = end.min(unseen);
+            }
+        }
+        Some(self.within_limits_from(end, extent)).filter(|before| *before > extent.start)
     }
 }

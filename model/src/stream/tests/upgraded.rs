@@ -349,7 +349,7 @@ fn a_message_stops_counting_once_the_cursors_that_want_it_have_acknowledged_it()
 fn records_without_a_subject_count_only_behind_the_filters_of_the_leader() {
     let mut log = Log::of_interest(Discard::Old);
     let orders = log.open("orders", filtered(&["order"])).unwrap();
-    let owed = |log: &Log, end| log.machine.stream().owed_trim(end, log.machine.extent());
+    let owed = |log: &Log, end: i64| log.machine.stream().owed_trim(&[(orders, end)].into(), log.machine.extent());
     assert!(log.publish("order"));
     log.append(9);
     assert_eq!((log.kept().len(), owed(&log, 1)), (10, None));
@@ -357,4 +357,15 @@ fn records_without_a_subject_count_only_behind_the_filters_of_the_leader() {
 
     log.change(orders, Change::Skip(Ranges::of([(1, 7)]))).unwrap();
     assert_eq!((log.kept(), owed(&log, 9), owed(&log, 10)), (vec![0, 7, 8, 9], None, Some(7)));
+}
+
+#[test]
+fn the_limit_binds_as_far_as_the_slowest_filter_has_come() {
+    let mut log = Log::of_interest(Discard::Old);
+    let [fast, slow] = ["fast", "slow"].map(|name| log.open(name, filtered(&[">"])).unwrap());
+    log.append(10);
+
+    let (stream, extent) = (log.machine.stream(), log.machine.extent());
+    assert_eq!(stream.owed_trim(&[(fast, 10)].into(), extent), None);
+    assert_eq!(stream.owed_trim(&[(fast, 10), (slow, 8)].into(), extent), Some(5));
 }

@@ -95,15 +95,10 @@ impl Handle {
         Ok(pause)
     }
 
-    /// Keeps the limits of an interest stream whose records apply could not filter. The filters of the cursors in
-    /// `filtered` have seen the records below `end`.
-    async fn trim_behind_filters(&self, filtered: &BTreeSet<CursorRef>, end: i64) -> Result<()> {
-        let owed = self.machine(|machine| {
-            let stream = machine.stream();
-            let are_all =
-                stream.cursors().all(|(which, cursor)| cursor.filter().is_empty() || filtered.contains(&which));
-            stream.owed_trim(end, machine.extent()).filter(|_| are_all)
-        })?;
+    /// Keeps the limits of an interest stream whose records apply could not filter, as far as all filters have come.
+    async fn trim_behind_filters(&self) -> Result<()> {
+        let filtered = self.of_named.cache().filtered.clone();
+        let owed = self.machine(|machine| machine.stream().owed_trim(&filtered, machine.extent()))?;
         if let Some(before) = owed {
             self.of_named.turns.run(Command::Trim { before }).await?;
         }
@@ -161,7 +156,6 @@ impl Cursors {
         self.give_rules(handle).await?;
         self.give_entries(handle).await?;
         let limits = self.image().subject_stream(&handle.queue).map(|stream| stream.limits).unwrap_or_default();
-        let end = handle.machine(|machine| machine.next_offset())?;
         let mut leasing = handle.leasing();
         if leasing.is_empty() && limits.age_ms.is_none() {
             return Ok(None);
@@ -173,15 +167,13 @@ impl Cursors {
         let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
         let until = Instant::now() + REST;
         leasing.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(which).copied());
-        let mut filtered = BTreeSet::new();
         for which in leasing {
-            match self.apply_filter(handle, which, wanted, until).await {
-                Ok(_) => _ = filtered.insert(which),
-                Err(_) => pause = REST,
+            if self.apply_filter(handle, which, wanted, until).await.is_err() {
+                pause = REST;
             }
         }
         if limits.retention == RetentionPolicy::Interest {
-            handle.trim_behind_filters(&filtered, end).await?;
+            handle.trim_behind_filters().await?;
         }
         Ok(Some(pause))
     }
