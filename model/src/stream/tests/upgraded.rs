@@ -1,5 +1,7 @@
 //! The rules that a log has from its upgrade on.
 
+use proptest::prelude::*;
+
 use super::retention::BUCKET;
 use super::*;
 use crate::record::keyed_batch;
@@ -63,6 +65,10 @@ impl Log {
             }
         }
     }
+}
+
+fn keyed(key: u128) -> Condition {
+    Condition { key: Some(key), ..Condition::default() }
 }
 
 fn long_name(number: u32) -> String {
@@ -368,4 +374,62 @@ fn the_limit_binds_as_far_as_the_slowest_filter_has_come() {
     let (stream, extent) = (log.machine.stream(), log.machine.extent());
     assert_eq!(stream.owed_trim(&[(fast, 10)].into(), extent), None);
     assert_eq!(stream.owed_trim(&[(fast, 10), (slow, 8)].into(), extent), Some(5));
+}
+
+/// The limits that `number` stands for, of a stream that has the other rules of `kind`.
+fn some_limits(kind: StreamLimits, version: u64, number: u64) -> StreamLimits {
+    StreamLimits {
+        version,
+        messages: [None, Some(4)][number as usize % 2],
+        bytes: [None, Some(200), Some(20_000)][number as usize % 3],
+        per_key: Some(number % 5).filter(|max| *max > 0 && kind.is_indexed),
+        discard: if number < 200 { Discard::Old } else { Discard::New },
+        ..kind
+    }
+}
+
+proptest! {
+    #![proptest_config(crate::testing::config())]
+
+    #[test]
+    fn after_each_entry_the_bytes_are_exact_and_the_rows_restore_the_stream(
+        policy in 0..3_usize,
+        is_indexed in any::<bool>(),
+        steps in proptest::collection::vec((0..12_u8, 0..256_usize), 1..40),
+    ) {
+        const SUBJECTS: [&str; 3] = ["a", "a.longer.subject", "unwanted"];
+        let retention = [RetentionPolicy::Limits, RetentionPolicy::WorkQueue, RetentionPolicy::Interest][policy];
+        let kind = StreamLimits { retention, is_indexed, ..StreamLimits::default() };
+        let mut log = Log::with(kind).upgraded();
+        let cursors = [0, 1].map(|place| log.open(SUBJECTS[place], filtered(&[SUBJECTS[place]])).unwrap());
+
+        // A large first record makes the later ones share a block.
+        let first = MessageMeta { id: Some(WantedId::NextIf(keyed(9))), ..MessageMeta::default() };
+        log.append_batch(sample_batch(&sample_facts(1, log.now), 19_000), first);
+        let mut sizes = vec![19_023_u64];
+
+        for (version, (step, number)) in (2_u64..).zip(steps) {
+            let kept = log.kept();
+            let offset = kept.get(number % kept.len().max(1)).copied();
+            let which = cursors[number % 2];
+            let _or_refused = match (step, offset) {
+                (0, _) => log.run(Command::Keep(Named(some_limits(kind, version, number as u64)))).is_ok(),
+                (1, Some(offset)) => log.run(Command::Remove(vec![log.position(offset)])).is_ok(),
+                (2, Some(offset)) => log.run(Command::Trim { before: offset }).is_ok(),
+                (3, Some(offset)) => log.run(Command::Evict(Ranges::of([(offset, offset + 1)]))).is_ok(),
+                (4, _) => log.take(which, "ann", 3).is_ok(),
+                (5, Some(offset)) => log.change(which, Change::Accept(vec![log.position(offset).id])).is_ok(),
+                _ => {
+                    let subject = SUBJECTS[number % 3];
+                    let id = Some(WantedId::NextIf(keyed(number as u128 % 3)));
+                    log.append_batch(keyed_batch(&[subject], log.now), MessageMeta { id, ..MessageMeta::default() });
+                    sizes.resize(log.machine.next_offset() as usize, subject.len() as u64 + 30);
+                    true
+                }
+            };
+
+            assert_eq!(log.bytes(), log.kept().into_iter().map(|offset| sizes[offset as usize]).sum::<u64>());
+            log.assert_restores();
+        }
+    }
 }
