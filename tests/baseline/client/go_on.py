@@ -1,10 +1,12 @@
 """Works on with what is stored: appends to every topic, goes on as the producers, members and publishers that there were, and ends what was not finished.
 Returns once all of it has happened."""
 
+import asyncio
 from typing import Any
 
 from kafka.protocol.consumer import HeartbeatRequest
 
+import jetstream
 import level4
 from cluster import Metadata, amqp, ask, batch, coordinator, eventually, good, holds, http, storage_version
 from fill import finished
@@ -145,6 +147,9 @@ if __name__ == "__main__":
     declare_on()
     if has_level4:
         level4.go_on(IN_SNAPSHOT)
+    overfull = asyncio.run(jetstream.overfill()) if storage_version()["level"] == 4 else None
     finalize()
     if has_level4:
         level4.go_on(IN_LOG)
+    if overfull:
+        asyncio.run(jetstream.check_overfull(overfull))

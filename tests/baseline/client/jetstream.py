@@ -7,12 +7,15 @@ import nats
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.js import JetStreamContext
+from nats.js.api import StreamState
 from nats.js.errors import KeyWrongLastSequenceError
 
 from cluster import NATS, PATIENCE_SECONDS
 
 YEAR_SECONDS = 365 * 24 * 60 * 60
 NO_MESSAGE_FOUND = 10037
+OVERFULL = "overfull"
+LARGE_BYTES = 20_000
 
 
 async def connect() -> Client:
@@ -122,3 +125,29 @@ async def go_on(name: str) -> None:
         assert await bucket.create("deleted", b"back") == 9
         subjects = (await jetstream.stream_info(f"KV_{name}", ">")).state.subjects
         assert subjects[f"$KV.{name}.colour"] == 2, subjects
+
+
+async def add_large(jetstream: JetStreamContext) -> StreamState:
+    """Adds a large message, and deletes a small one before it. Level 4 counts that as the deletion of a large one."""
+    small = await jetstream.publish(OVERFULL, b"small")
+    await jetstream.publish(OVERFULL, bytes(LARGE_BYTES))
+    await jetstream.delete_msg(OVERFULL, small.seq)
+    return (await jetstream.stream_info(OVERFULL)).state
+
+
+async def overfill() -> StreamState:
+    """Gives a stream of level 4 more than its `max_bytes`."""
+    async with await connect() as client:
+        jetstream = client.jetstream(timeout=PATIENCE_SECONDS)
+        await jetstream.add_stream(name=OVERFULL, subjects=[OVERFULL], max_bytes=8 * LARGE_BYTES)
+        await jetstream.publish(OVERFULL, bytes(5 * LARGE_BYTES))
+        states = [await add_large(jetstream) for _ in range(5)]
+        assert states[-1].messages == 6, states
+        return states[-1]
+
+
+async def check_overfull(before: StreamState) -> None:
+    """`finalize` has deleted no message, and new ones count in full."""
+    async with await connect() as client:
+        after = await add_large(client.jetstream(timeout=PATIENCE_SECONDS))
+        assert after.messages == before.messages + 1 and after.bytes > before.bytes + LARGE_BYTES, (before, after)
