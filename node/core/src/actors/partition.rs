@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::base::Context;
 use crate::groups::coordinator::Coordinator;
-use crate::log::entries::{answer, pack};
+use crate::log::entries::{answer, pack, time_for};
 use crate::log::linger::{Linger, Patience};
 use crate::log::retention;
 use crate::router::partition::Placement;
@@ -379,7 +379,8 @@ impl Partition {
                 continue;
             }
 
-            let entries = pack(jobs, self.context.clock.now());
+            let now = self.context.clock.now();
+            let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
             let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
             let decided = state.local.raft().propose(payloads);
             state.linger.proposed(bytes);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use model::command::{Flags, Payload};
 use model::cursor::MessageMeta;
 use model::machine::{AppendReply, Reply};
+use model::partition::PartitionMachine;
 use raft::{ProposeError, Proposed};
 
 use crate::peer::clock::TimeOfDay;
@@ -63,6 +64,17 @@ impl Open {
             false => Payload::append_queue(now_ms, Flags::AMQP, self.batches, &self.notes),
         };
         (!self.packed.0.is_empty()).then_some((payload, self.packed))
+    }
+}
+
+/// The time for a log's next entries. Retention dates records by their entries where it has no timestamps, or one from
+/// the future. Such a log's entries have the latest time, unless it is a queue, whose delays would then end early.
+pub fn time_for(log: &PartitionMachine, now: TimeOfDay) -> TimeOfDay {
+    let is_dated_by_entries = !(0..=now.latest_ms).contains(&log.max_timestamp().0);
+    if is_dated_by_entries && log.cursors().next().is_none() {
+        TimeOfDay { earliest_ms: now.latest_ms, ..now }
+    } else {
+        now
     }
 }
 
@@ -135,7 +147,9 @@ fn verdict(replies: &[AppendReply], stamped_ms: Option<i64>) -> Result<Committed
 
 #[cfg(test)]
 mod tests {
-    use model::machine::AppendError;
+    use model::machine::{AppendError, At};
+    use model::partition::{NO_TIMESTAMP, Out};
+    use model::record::{sample_batch, sample_facts};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -181,6 +195,16 @@ mod tests {
     fn a_batch_is_stamped_with_the_latest_time_and_its_entry_has_the_earliest() {
         let (payload, packed) = pack(vec![AppendJob { stamp: true, ..job(1, 10).0 }], NOW).remove(0);
         assert_eq!((payload.header().unwrap().leader_ts, packed.0[0].stamped_ms), (5, Some(9)));
+    }
+
+    #[test]
+    fn a_log_that_is_dated_by_its_entries_gives_them_the_latest_time() {
+        for (timestamp, expected) in [(NO_TIMESTAMP, 9), (7, 5), (10, 9)] {
+            let mut log = PartitionMachine::default();
+            let append = Payload::append(0, vec![sample_batch(&sample_facts(1, timestamp), 10)]);
+            log.apply(At { index: 1, term: 1, leader_ts: 0 }, &append, &mut Out::default());
+            assert_eq!(time_for(&log, NOW).earliest_ms, expected, "after a record of the time {timestamp}");
+        }
     }
 
     #[test]
