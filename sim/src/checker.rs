@@ -14,6 +14,8 @@ pub mod cursor_owners;
 pub mod cursor_settled;
 pub mod cursors_apart;
 pub mod cut_link_served;
+pub mod deposed_refuses;
+pub mod each_tick;
 pub mod end_linearizable;
 pub mod fork_named;
 pub mod group_commits;

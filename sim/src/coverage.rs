@@ -79,6 +79,7 @@ pub const SOMETIMES: &[&str] = &[
     "reader crossed moved records",
     "reader fell behind the log start",
     "rebalance went on at another coordinator",
+    "replaced leader asked",
     "replica quarantined",
     "snapshot installed",
     "static member replaced without a rebalance",

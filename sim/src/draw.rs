@@ -38,6 +38,8 @@ pub enum Workload {
     Logins,
     /// Backups are taken and restored, also those of a last surviving node.
     Backups,
+    /// Leaders that were replaced are asked to read and to trim.
+    Deposed,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -46,6 +48,7 @@ impl Workload {
     /// How many of a hundred seeds draw the workload.
     fn percent(self) -> u64 {
         match self {
+            Self::Deposed => 100,
             Self::Log => 75,
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
@@ -94,7 +97,7 @@ pub fn of(seed: u64) -> Workloads {
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
-    if drawn.iter().all(|workload| *workload == Workload::Backups) {
+    if drawn.iter().all(|workload| matches!(workload, Workload::Backups | Workload::Deposed)) {
         drawn.insert(Workload::Log);
     }
     drawn
@@ -112,7 +115,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Library => seed % 6 == 4 && !is_closed,
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
-        Workload::Backups => false,
+        Workload::Backups | Workload::Deposed => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -120,7 +120,7 @@ pub async fn run(
                 logins::spawn(&history, &mut rng, &mut tasks);
                 tenant::spawn(&history, &mut rng, &mut tasks).await;
             }
-            Workload::Redis | Workload::Nats | Workload::Backups => {}
+            Workload::Redis | Workload::Nats | Workload::Backups | Workload::Deposed => {}
         }
     }
     while let Some(ended) = tasks.join_next().await {

@@ -11,13 +11,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use crate::administrator::Administrator;
 use crate::archivist::Archivist;
-use crate::checker::backup_covers::BackupCovers;
 use crate::checker::backup_restores::RESTORED;
-use crate::checker::clock_outvoted::ClockOutvoted;
+use crate::checker::each_tick::EachTick;
 use crate::checker::ready::EveryNodeReady;
 use crate::checker::ready_serves::ReadyServes;
-use crate::checker::stored_read::StoredIsRead;
-use crate::checker::streams_agree::StreamsAgree;
 use crate::clock::EPOCH_MS;
 use crate::cluster::{Machine, State, View};
 use crate::disk::Disks;
@@ -157,11 +154,8 @@ impl World {
         let mut faults = schedule.steps().into_iter().peekable();
         let mut probe = Probe::default();
         let mut lookout = Lookout::new(EveryNodeReady::new(schedule, NODES, END));
-        let mut stored = StoredIsRead::default();
-        let mut backups = BackupCovers::default();
-        let mut streams = StreamsAgree::default();
         let mut ready_serves = ReadyServes::default();
-        let mut clocks = ClockOutvoted::default();
+        let mut each_tick = EachTick::new(schedule);
         let mut archivist = schedule.has(Workload::Backups).then(|| Archivist::new(self.rng.random()));
         loop {
             while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= self.now()) {
@@ -186,10 +180,7 @@ impl World {
             probe.look(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
             lookout.look(self.now(), &views, &mut self.history.borrow_mut());
             ready_serves.look(self.now(), &views, &self.network, &mut self.history.borrow_mut());
-            clocks.look(self.now(), &views, &mut self.history.borrow_mut());
-            stored.look(self.now(), &views, &mut self.history.borrow_mut());
-            backups.look(self.now(), &views, &mut self.history.borrow_mut());
-            streams.look(self.now(), &views, &mut self.history.borrow_mut());
+            each_tick.look(self.now(), &views, &mut self.history.borrow_mut());
             if let Some(administrator) = &mut administrator {
                 administrator.act(self.now(), &views, &mut self.history.borrow_mut());
             }

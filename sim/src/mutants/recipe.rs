@@ -19,7 +19,6 @@ const USUAL_EVERY: usize = 4;
 
 const ISOLATION: Lane = &["a node is isolated"];
 const DEPOSALS: Lane = &["a node is isolated", "a node is not heard", "a node is paused"];
-const PAUSES: Lane = &["a node is paused"];
 const SILENCES: Lane = &["a node does not hear", "a node is isolated", "a link is slow and lossy"];
 const LAGS: Lane = &["a link is slow and lossy", "two nodes lose each other", "a disk is slow"];
 const LASTING_CUT: Lane = &["one link stays cut"];
@@ -109,7 +108,7 @@ fn recipe(bug: Bug) -> Recipe {
         CreationForgotten => Recipe::new(&[Admins], &[RESETS, RESETS, SLOW_DISKS, SLOW_DISKS]),
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
         RestNeverEnds => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
-        OldAnswerConfirms => Recipe::new(&[Log], &[]),
+        OldAnswerConfirms => Recipe::new(&[Redis, Deposed], &[]),
         PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
@@ -139,7 +138,7 @@ fn recipe(bug: Bug) -> Recipe {
         TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),
         AcceptedBeforeCommit | KeyFreedEarly => Recipe::new(&[Redis], &[NEW_LEADERS, DEPOSALS]),
         AckOvertakesAdd => Recipe::new(&[Redis], &[DEATHS, LAGS]),
-        IdleUnconfirmed => Recipe::new(&[Redis], &[PAUSES]),
+        IdleUnconfirmed => Recipe::new(&[Redis, Deposed], &[ISOLATION]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
         ExpectationIgnored | SkipRemoves => Recipe::new(&[Nats], &[]),
         UnsentCounted => Recipe::new(&[Nats], &[SLOW_DISKS]),

@@ -1,0 +1,91 @@
+//! S5: a leader that was replaced confirms no read, and never says by itself that a stream has nothing to trim. It is
+//! asked as soon as its successor has committed an entry; a client would seldom hit that moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::FutureExt;
+use model::GroupId;
+use node_core::access::{Caller, Delete};
+use node_core::cursors::{TrimRequest, TrimStrategy};
+use node_core::rooms::Rooms;
+use raft::Group;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::cluster::View;
+use crate::history::History;
+
+const EVERY: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub struct DeposedRefuses {
+    next: Duration,
+    /// Each group and term whose leader was asked.
+    asked: BTreeSet<(GroupId, u64)>,
+    /// Each ends with a violation, if there is one.
+    questions: Vec<JoinHandle<Option<String>>>,
+}
+
+impl DeposedRefuses {
+    pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
+        if at < self.next {
+            return;
+        }
+        self.next = at + EVERY;
+        for question in self.questions.extract_if(.., |question| question.is_finished()) {
+            if let Some(Ok(Some(words))) = question.now_or_never() {
+                history.violate(at, format!("S5 DeposedRefuses: {words}"));
+            }
+        }
+
+        for mut leaders in leaders_by_group(views).into_values() {
+            let Some((_, (_, successor))) = leaders.pop_last().filter(|(_, (_, raft))| raft.knows_end()) else {
+                continue;
+            };
+            for (term, (view, deposed)) in leaders {
+                let (Some(runtime), Some(rooms)) = (&view.runtime, &view.rooms) else { continue };
+                if self.asked.insert((deposed.id(), term)) {
+                    history.count("replaced leader asked");
+                    self.questions.push(runtime.spawn(trim(rooms.clone(), deposed.id())));
+                    self.questions.push(runtime.spawn(read(deposed, *successor.applied().borrow())));
+                }
+            }
+        }
+    }
+}
+
+/// The replicas that believe that they lead, by their term.
+fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, Group)>> {
+    let mut groups: BTreeMap<GroupId, BTreeMap<u64, _>> = BTreeMap::new();
+    for view in views {
+        for raft in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
+            let mark = raft.mark();
+            if mark.is_leader {
+                groups.entry(raft.id()).or_default().insert(mark.term, (view, raft));
+            }
+        }
+    }
+    groups
+}
+
+/// The replica may be elected again, and then knows of the `committed` entry.
+async fn read(deposed: Group, committed: u64) -> Option<String> {
+    let index = deposed.linearize().await.ok().filter(|index| *index < committed)?;
+    Some(format!(
+        "{} confirms a read of group {} at {index}, and {committed} was committed",
+        deposed.replica(),
+        deposed.id()
+    ))
+}
+
+/// The node may ask the successor, which takes time.
+async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
+    let stream = rooms.queues.streams().into_iter().find(|one| one.group() == group && one.queue().is_own_stream())?;
+    let stream = rooms.access.authorize(&Caller::owner(), Delete, stream).ok()?;
+    let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };
+
+    let began = Instant::now();
+    rooms.queues.cursors().trim(&stream, nothing).await.ok()?;
+    began.elapsed().is_zero().then(|| format!("node {} trims group {group} without a majority", rooms.node_id()))
+}

@@ -1,0 +1,39 @@
+//! The checkers that look at the running nodes after each tick, and need nothing else of the world.
+
+use std::time::Duration;
+
+use super::backup_covers::BackupCovers;
+use super::clock_outvoted::ClockOutvoted;
+use super::deposed_refuses::DeposedRefuses;
+use super::stored_read::StoredIsRead;
+use super::streams_agree::StreamsAgree;
+use crate::cluster::View;
+use crate::draw::Workload;
+use crate::history::History;
+use crate::schedule::Schedule;
+
+#[derive(Default)]
+pub struct EachTick {
+    clocks: ClockOutvoted,
+    stored: StoredIsRead,
+    backups: BackupCovers,
+    streams: StreamsAgree,
+    /// Its questions change the course of a run, so a schedule has to ask for them.
+    deposed: Option<DeposedRefuses>,
+}
+
+impl EachTick {
+    pub fn new(schedule: &Schedule) -> Self {
+        Self { deposed: schedule.has(Workload::Deposed).then(DeposedRefuses::default), ..Self::default() }
+    }
+
+    pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
+        self.clocks.look(at, views, history);
+        self.stored.look(at, views, history);
+        self.backups.look(at, views, history);
+        self.streams.look(at, views, history);
+        if let Some(deposed) = &mut self.deposed {
+            deposed.look(at, views, history);
+        }
+    }
+}
