@@ -179,7 +179,7 @@ impl Queue {
     }
 
     /// Closes the queue permanently and fails all queued changes. Keeps and returns the first reason.
-    fn close(&self, why: Closed) -> Closed {
+    pub(crate) fn close(&self, why: Closed) -> Closed {
         let mut state = self.state.lock();
         let closed = state.closed.get_or_insert(why).clone();
         let waiting = std::mem::take(&mut state.waiting);
@@ -288,8 +288,14 @@ impl Committer {
         self.queue.release(batch.bytes);
 
         let result = if planted::is(Bug::FailedSyncAcknowledged) { Ok(()) } else { result };
-        match result {
-            Ok(()) => {
+        let result = result.map_err(|error| {
+            tracing::error!(%error, bytes = batch.bytes, "the store failed and takes no more writes");
+            self.queue.close(Closed::new(error.to_string()))
+        });
+        // Another writer's sync may have failed meanwhile, and taken this batch's pages along.
+        let closed = result.err().or_else(|| self.queue.closed.borrow().clone());
+        match closed {
+            None => {
                 self.queue.stats.committed(batch.sync, took, batch.bytes, batch.dones.len());
                 self.tails.flushed(batch.newest);
                 for done in batch.dones {
@@ -299,9 +305,7 @@ impl Committer {
                     self.engine.reclaim(table, from, to);
                 }
             }
-            Err(error) => {
-                tracing::error!(%error, bytes = batch.bytes, "the store failed and takes no more writes");
-                let closed = self.queue.close(Closed::new(error.to_string()));
+            Some(closed) => {
                 for done in batch.dones {
                     done(Err(closed.clone()));
                 }

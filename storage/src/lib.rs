@@ -11,6 +11,7 @@ pub mod engine;
 mod error;
 #[cfg(test)]
 mod golden_tests;
+mod guarded;
 pub mod identity;
 pub mod keys;
 #[cfg(test)]

@@ -71,6 +71,10 @@ impl Writer {
         Writer { inner: Arc::new(Inner { queue, tails }) }
     }
 
+    pub(crate) fn queue(&self) -> Arc<Queue> {
+        self.inner.queue.clone()
+    }
+
     /// Appends entries that follow the log's last index without a gap; an empty log takes any first index. If this
     /// returns true, the entries are readable at once and durable at `done`. Otherwise `done` gets the reason: the
     /// store is closed, or the entries do not fit, which leaves the store open.

@@ -55,7 +55,7 @@ pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error>
         ..storage::Options::default()
     };
     let (writer, reader) = storage::open(engine.clone(), options)?;
-    Ok(Store { engine, identity, resumes, writer, reader })
+    Ok(Store { engine: writer.guard(engine), identity, resumes, writer, reader })
 }
 
 /// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.
