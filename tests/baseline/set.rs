@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use harness::{Server, Servers, clock, repository};
 use serde_json::Value;
 
-use crate::told::lacks;
+use crate::told::{lacks, without_deleted};
 use crate::{READY_WITHIN, SAME_WITHIN};
 
 /// Nodes of every set.
@@ -111,9 +111,10 @@ impl Open {
 
     /// Waits until clients can read everything in `told`.
     pub fn await_same(&self, told: &Value) {
+        let told = without_deleted(told.clone());
         let started = Instant::now();
         loop {
-            let lacking = lacks(told, &self.read());
+            let lacking = lacks(&told, &without_deleted(self.read()));
             if lacking.is_empty() {
                 return;
             }

@@ -5,6 +5,20 @@ use serde_json::Value;
 
 /// A value is shown up to this length.
 const SHOWN: usize = 200;
+/// The Redis streams of client/redis_streams.py, and the offsets of the entries that it deletes with `XDEL`.
+const REDIS_STREAMS: [&str; 2] = ["redis-in-log", "redis-in-snapshot"];
+const DELETED_OFFSETS: [i64; 2] = [5, 6];
+
+/// A reading without the records that `XDEL` has deleted. Kafka's clients read those until the log is rewritten, which
+/// a leader may do at any time.
+pub fn without_deleted(mut reading: Value) -> Value {
+    for stream in REDIS_STREAMS {
+        if let Some(Value::Array(records)) = reading.pointer_mut(&format!("/topics/{stream}/partitions/0/records")) {
+            records.retain(|record| !DELETED_OFFSETS.iter().any(|offset| record["offset"] == *offset));
+        }
+    }
+    reading
+}
 
 /// Where `new` is not what `old` is. Objects may have further names; lists are the same, item by item.
 pub fn lacks(old: &Value, new: &Value) -> Vec<String> {
