@@ -1,0 +1,70 @@
+//! The kinds of log. A kind follows from what has made the log, so it is never stored, and never changes.
+
+use std::fmt;
+
+use super::{Origin, Queue};
+use crate::controller::{Image, Topic};
+
+/// NATS' clients name the stream of a key-value bucket with this prefix.
+pub const BUCKET_PREFIX: &str = "KV_";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogKind {
+    Topic,
+    Queue,
+    RabbitStream,
+    RedisStream,
+    JetStream,
+    Bucket,
+}
+
+impl LogKind {
+    pub const ALL: [Self; 6] =
+        [Self::Topic, Self::Queue, Self::RabbitStream, Self::RedisStream, Self::JetStream, Self::Bucket];
+
+    /// The name of the kind in JSON and in labels of metrics.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Queue => "queue",
+            Self::RabbitStream => "rabbitmq_stream",
+            Self::RedisStream => "redis_stream",
+            Self::JetStream => "jetstream_stream",
+            Self::Bucket => "bucket",
+        }
+    }
+}
+
+/// The name of the kind in a sentence.
+impl fmt::Display for LogKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Topic => "topic",
+            Self::Queue => "queue",
+            Self::RabbitStream => "RabbitMQ stream",
+            Self::RedisStream => "Redis stream",
+            Self::JetStream => "JetStream stream",
+            Self::Bucket => "bucket",
+        })
+    }
+}
+
+impl Queue {
+    pub fn kind(&self) -> LogKind {
+        match self.spec.stream {
+            None => LogKind::Queue,
+            Some(Origin::Partition) => LogKind::Topic,
+            Some(Origin::Amqp) => LogKind::RabbitStream,
+            Some(Origin::Redis) => LogKind::RedisStream,
+            Some(Origin::Nats) if self.name.starts_with(BUCKET_PREFIX) => LogKind::Bucket,
+            Some(Origin::Nats) => LogKind::JetStream,
+        }
+    }
+}
+
+impl Image {
+    /// The kind of log that a topic holds.
+    pub fn kind_of(&self, topic: &Topic) -> LogKind {
+        self.queue_of_topic(topic.id).map_or(LogKind::Topic, |queue| queue.kind())
+    }
+}
