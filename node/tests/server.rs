@@ -2,6 +2,7 @@
 mod amqp;
 mod cluster;
 mod kafka;
+mod kinds;
 mod queues;
 mod redis;
 mod support;

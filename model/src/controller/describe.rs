@@ -10,6 +10,7 @@ use crate::config::{
     RECLAIM_HISTORY, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
 };
 use crate::controller::image::Configs;
+use crate::controller::topology::LogOperation;
 use crate::controller::{ConfigResource, Image, Topic};
 use crate::ids::NodeId;
 use crate::retention::Rules;
@@ -163,11 +164,14 @@ impl Image {
         if let Some(value) = topic.configs.get(name) {
             return value;
         }
-        let is_own_stream = || self.queue_of_topic(topic.id).is_some_and(|queue| queue.is_own_stream());
         match super::topology::STREAM_CONFIGS.into_iter().find(|(key, _)| *key == name) {
-            Some((_, value)) if is_own_stream() => value,
+            Some((_, value)) if self.is_governed(topic) => value,
             _ => self.default_value(config::topic_key(name), node),
         }
+    }
+
+    fn is_governed(&self, topic: &Topic) -> bool {
+        self.queue_of_topic(topic.id).is_some_and(|queue| self.allows(queue, LogOperation::GovernTopic))
     }
 
     /// The value of a group key on `node`; empty for a key that does not exist.
@@ -193,8 +197,7 @@ impl Image {
 
     /// Whether records of a topic get the time of append.
     pub fn is_log_append_time(&self, topic: &Topic, node: Option<NodeId>) -> bool {
-        self.queue_of_topic(topic.id).is_some_and(|queue| queue.is_own_stream())
-            || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
+        self.is_governed(topic) || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
     }
 
     /// Whether `cleanup.policy` of a topic names `policy`.

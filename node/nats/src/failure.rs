@@ -99,7 +99,7 @@ impl From<StreamError> for Failure {
             StreamError::Refused(StreamRefusal::Conflict(conflict)) => conflict.into(),
             StreamError::Refused(_) | StreamError::Limit(_) => Self::new(503, 10077, error),
             StreamError::Rules(_) => Self::consumer_config(error),
-            StreamError::Invalid(_) | StreamError::NotPulled(_) => Self::bad_request(error),
+            StreamError::Invalid(_) | StreamError::Kind(_) | StreamError::NotPulled(_) => Self::bad_request(error),
             StreamError::Level(_) | StreamError::Unavailable(_) => Self::new(503, UNAVAILABLE, error),
         }
     }

@@ -6,7 +6,7 @@ mod cursors;
 mod definitions;
 mod differential;
 mod ends;
-mod frames;
+pub mod frames;
 mod full;
 mod handshake;
 mod keeps;

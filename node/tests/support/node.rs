@@ -83,6 +83,12 @@ pub async fn start_with_doors(formats: Formats) -> Node {
     launch(SimDisk::new(7), config(), extras, formats).await
 }
 
+pub async fn start_with_extras(extras: Extras, change: impl FnOnce(&mut Config)) -> Node {
+    let mut config = config();
+    change(&mut config);
+    launch(SimDisk::new(7), config, extras, Formats::OURS).await
+}
+
 async fn launch(disk: SimDisk, config: Config, extras: Extras, formats: Formats) -> Node {
     let id = i32::try_from(config.node_id).expect("a small number");
     let engine = Arc::new(OneDisk(disk.clone()));

@@ -28,7 +28,7 @@ fn replies(mut socket: TcpStream) -> String {
     replies
 }
 
-fn run(node: &Node, commands: &str) -> String {
+pub fn run(node: &Node, commands: &str) -> String {
     replies(send(node, &format!("{commands};QUIT")))
 }
 

@@ -81,7 +81,7 @@ async fn read(deposed: Group, committed: u64) -> Option<String> {
 
 /// The node may ask the successor, which takes time.
 async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
-    let stream = rooms.queues.streams().into_iter().find(|one| one.group() == group && one.queue().is_own_stream())?;
+    let stream = rooms.queues.streams().into_iter().find(|one| one.group() == group)?;
     let stream = rooms.access.authorize(&Caller::owner(), Delete, stream).ok()?;
     let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };
 

@@ -33,6 +33,14 @@ impl LogKind {
             Self::Bucket => "bucket",
         }
     }
+
+    /// Whether the key of a record is its subject.
+    pub fn has_subjects(self) -> bool {
+        match self {
+            Self::Topic | Self::Queue | Self::RabbitStream | Self::RedisStream => false,
+            Self::JetStream | Self::Bucket => true,
+        }
+    }
 }
 
 /// The name of the kind in a sentence.

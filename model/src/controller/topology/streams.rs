@@ -76,6 +76,7 @@ impl Queue {
         self.spec.stream == Some(Origin::Partition)
     }
 
+    /// Whether the log has no queue's cursor. What may be done to the log is asked of [`Image::allows`].
     pub fn is_stream(&self) -> bool {
         self.spec.stream.is_some()
     }
@@ -83,11 +84,6 @@ impl Queue {
     /// Whether this is an ordinary queue of the type `stream`, which was declared while the switch was off.
     pub fn is_stream_in_name_only(&self) -> bool {
         !self.is_stream() && self.spec.arguments.queue_type.as_deref() == Some(TYPE)
-    }
-
-    /// Whether this is a stream with a topic of its own. No other log is trimmed by clients, or takes their ids.
-    pub fn is_own_stream(&self) -> bool {
-        self.is_stream() && self.made_topic
     }
 }
 

@@ -54,14 +54,19 @@ pub async fn delete(
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
-    if !if_unused && !if_empty {
-        rooms.queues.delete_queue(&caller, &vhost, &name).await?;
-        return Ok(StatusCode::NO_CONTENT);
+    // Another node may just have made the queue.
+    if rooms.queues.queue(&vhost, &name).is_none() && !Box::pin(rooms.queues.check_topology()).await {
+        return Err(ApiError::unavailable("this node reaches no controller".to_owned()));
     }
 
     let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
-    match rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await {
-        Ok(_ready) => Ok(StatusCode::NO_CONTENT),
+    let deleted = if if_unused || if_empty {
+        rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await.map(drop)
+    } else {
+        rooms.queues.delete_for_client(&queue).await
+    };
+    match deleted {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(NotDeleted::Topology(failure)) => Err(failure.into()),
         Err(NotDeleted::Uncounted(error)) => Err(ApiError::unavailable(error.to_string())),
         Err(unmet) => Err(ApiError::bad_request(unmet.to_string())),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::controller::topology::{Policy, Queue, RetentionArguments, Topology};
+use model::controller::topology::{LogOperation, Policy, Queue, RetentionArguments, Topology};
 use model::controller::{Image, Topic};
 use model::limits::NAME_BYTES_MAX;
 use model::retention;
@@ -28,7 +28,8 @@ impl Policies {
     /// How long a topic keeps records: by its configs, and by the limits of the stream that it was made for.
     pub fn retention(&self, image: &Image, topic: &Topic, node: Option<NodeId>) -> retention::Rules {
         let rules = image.retention(topic, node);
-        let Some(stream) = image.queue_of_topic(topic.id).filter(|queue| queue.is_own_stream()) else { return rules };
+        let stream = image.queue_of_topic(topic.id).filter(|queue| image.allows(queue, LogOperation::GovernTopic));
+        let Some(stream) = stream else { return rules };
         // No policy for queues takes messages from a stream that has rules of its own.
         if let Some(own) = image.subject_stream(stream) {
             return rules.within(own.limits.age_ms, None);

@@ -74,7 +74,7 @@ keys! {
     "login.lifetime" security.login_lifetime: "a Kafka client must log in again after this; 0s = never";
     "metrics.public" security.has_public_metrics: "serve /metrics without TLS and login, whatever the cluster requires";
     "amqp.users" node.listeners.amqp.users: "users of AMQP and /api until logins are required, each name:password; empty = guest:guest from this machine; never printed";
-    "redis.flush" redis.may_flush: "let FLUSHALL and FLUSHDB delete all streams; for tests";
+    "redis.flush" redis.may_flush: "let FLUSHALL and FLUSHDB delete all Redis streams; for tests";
     "nats.payload_bytes_max" nats.payload_bytes_max as ByteSize: "largest message of a NATS client, at most 16MiB";
     "auto_create.enabled" node.auto_create.enabled: "create an unknown topic when a client asks for it";
     "limits.connections_max" node.limits.connections_max: "client connections at once, all protocols together; fewer where the process may not open so many files";

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
-use model::controller::topology::{Origin, Queue};
+use model::controller::topology::Queue;
 use model::cursor::ackset::keys::{HotLine, Read, Wanted, Window};
 use model::limits::{KEY_EXEMPT_MAX, KEY_WINDOWS_MAX};
 use model::stream::{CursorRef, OrderedBy};
@@ -154,7 +154,7 @@ fn key_of(record: Record, by: &OrderedBy, queue: &Queue) -> Option<Bytes> {
     let header = |name: &[u8]| record.headers.clone().find(|header| header.key == name)?.value;
     match by {
         // The subject of a message that came over AMQP is its routing key.
-        OrderedBy::Key if record.key.is_none() && queue.spec.stream == Some(Origin::Nats) => header(ROUTING_KEY),
+        OrderedBy::Key if record.key.is_none() && queue.kind().has_subjects() => header(ROUTING_KEY),
         OrderedBy::Key => record.key,
         OrderedBy::RoutingKey => header(ROUTING_KEY),
         OrderedBy::Header(name) => match header(name.as_bytes()) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::controller::security::{Operation, Resource, Right};
-use model::controller::topology::{Origin, Queue};
+use model::controller::topology::{LogKind, Queue};
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
 
@@ -58,7 +58,7 @@ impl StreamHandle {
 impl Guarded for StreamHandle {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         match image.topic_by_id(self.0.topic) {
-            Some(topic) if self.0.spec.stream != Some(Origin::Redis) => topic.rights(operation, image),
+            Some(topic) if self.0.kind() != LogKind::RedisStream => topic.rights(operation, image),
             // The topic's name may be derived from the key. A deny on that name counts too.
             _ => [operation.on(Resource::topic(self.name()))]
                 .into_iter()

@@ -6,8 +6,8 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
-    Claimed, ConsumerView, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView, Terms,
-    Unsent, Usage,
+    Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView,
+    Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -294,6 +294,20 @@ impl Call {
 }
 
 impl CursorCall {
+    /// Whether only a group makes this call, which is a cursor without leases. The leader refuses it for any other
+    /// cursor with `StreamRefusal::Exists`, which the gateways of every release understand.
+    pub(crate) fn is_for_group(&self) -> bool {
+        match self {
+            Self::Take { .. } | Self::Accept(_) | Self::AddConsumer(_) | Self::RemoveConsumer(_) => true,
+            Self::Seek(to) => matches!(to, CursorStart::After { .. }),
+            // At storage level 4, such a claim gives back the unsent messages of a pull.
+            Self::Claim { claim, .. } => !(claim.terms.own_only && matches!(claim.terms.count, Count::Set(_))),
+            Self::Describe | Self::Consumers { .. } | Self::Pending(_) => false,
+            Self::Configure(_) | Self::Revive(_) | Self::Close { .. } | Self::GiveBack(_) => false,
+            Self::Pull { .. } | Self::Settle(_) | Self::Skip(_) | Self::SetRules { .. } => false,
+        }
+    }
+
     pub(crate) fn consumer(&self) -> Option<&String> {
         match self {
             Self::Take { take, .. } | Self::Pull { pull: Pull { take, .. }, .. } => Some(&take.consumer),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::topology::Queue;
+use model::controller::topology::{KindRefusal, LogOperation, Queue};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
@@ -29,6 +29,8 @@ pub enum NotDeleted {
     #[error("queue '{}' in vhost '{}' is not empty", .0.name, .0.vhost)]
     NotEmpty(Arc<Queue>),
     #[error(transparent)]
+    Kind(#[from] KindRefusal),
+    #[error(transparent)]
     Uncounted(#[from] ConsumeError),
     #[error(transparent)]
     Topology(#[from] TopologyFailure),
@@ -51,8 +53,23 @@ impl Queues {
             return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
-        self.delete_this_queue(queue).await?;
+        self.delete_for_client(queue).await?;
         Ok(counts.ready)
+    }
+
+    /// Deletes the queue without counting, unless its kind forbids that to RabbitMQ's clients.
+    pub async fn delete_for_client(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), NotDeleted> {
+        self.learn_seal(queue).await?;
+        self.image().check_kind(queue, LogOperation::AmqpDelete)?;
+        Ok(self.delete_this_queue(queue).await?)
+    }
+
+    /// Brings this node's image up to date if another node may have sealed the stream.
+    pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
+        if queue.kind().has_subjects() && !Box::pin(self.check_image()).await {
+            return Err(TopologyFailure::Unavailable("this node reaches no controller".to_owned()));
+        }
+        Ok(())
     }
 
     /// Deletes the exclusive queue of a connection that has ended.

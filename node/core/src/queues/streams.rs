@@ -2,7 +2,7 @@
 //! the virtual host `/`, or else a topic of one partition.
 use model::PartitionIndex;
 use model::controller::security::Resource;
-use model::controller::topology::{DEFAULT_VHOST, NewStream, Origin, TopologyChange};
+use model::controller::topology::{DEFAULT_VHOST, LogOperation, NewStream, Origin, TopologyChange};
 use model::level::Level;
 
 use super::{Queues, TopologyFailure};
@@ -74,9 +74,8 @@ impl Queues {
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
     pub async fn delete_stream(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
-        if !stream.queue().is_own_stream() {
-            return Err(StreamError::Refused(model::stream::StreamRefusal::NotOwnTopic).into());
-        }
+        self.learn_seal(stream.queue()).await?;
+        self.cursors().check_kind(stream, LogOperation::RedisDelete)?;
         Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }

@@ -184,7 +184,7 @@ impl Queues {
     }
 
     /// Brings this node's image up to date, also during an upgrade. False if no controller's leader confirms it.
-    pub(super) async fn check_topology(&self) -> bool {
+    pub async fn check_topology(&self) -> bool {
         if self.has_older_controller() {
             self.check_image_by(async { self.refresh_topology().await.is_ok() }).await
         } else {

@@ -59,7 +59,7 @@ impl SubjectSession {
             .min(purge.before.unwrap_or(i64::MAX));
         let Some(pattern) = purge.pattern.filter(|pattern| pattern != subject::REST) else {
             let trim = TrimRequest { keep: TrimStrategy::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
-            return self.subjects.cursors().trim(stream, trim).await;
+            return self.subjects.cursors().erase_oldest(stream, trim).await;
         };
 
         let _one_of_few = self.subjects.0.searches.acquire().await;

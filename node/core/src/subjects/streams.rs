@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::security::{Operation, Resource};
-use model::controller::topology::{DEFAULT_VHOST, PutStream, SubjectStream, TopologyChange, topic_name};
+use model::controller::topology::{DEFAULT_VHOST, LogOperation, PutStream, SubjectStream, TopologyChange, topic_name};
 use model::named::Named;
 use model::subject;
 use tokio::time::sleep;
@@ -87,7 +87,9 @@ impl SubjectSession {
     }
 
     pub fn listening(&self, stream: &StreamHandle) -> Result<BoundStream, StreamFailure> {
-        let rules = self.subjects.image.borrow().subject_stream(stream.queue()).cloned();
+        let image = self.subjects.image.borrow();
+        let is_own = image.allows(stream.queue(), LogOperation::NatsChange);
+        let rules = image.subject_stream(stream.queue()).filter(|_| is_own).cloned();
         Ok(BoundStream {
             stream: stream.clone(),
             rules: rules.ok_or_else(|| StreamFailure::Foreign(stream.name().to_owned()))?,

@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::config::REDIS_VALUE;
+use model::controller::topology::LogOperation;
 use model::stream::{Id, IdRefusal, StreamRefusal, WantedId};
 use node_core::access::{Delete, Describe, Permit, Write};
 use node_core::cursors::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
@@ -134,8 +135,11 @@ impl<'a> Add<'a> {
         earlier: &mut EarlierAdds,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
         let trim = match self.trimming.trim(client.shared.block_entries()) {
-            Some(_) if !stream.queue().is_own_stream() => return Err(Failure::denied(StreamRefusal::NotOwnTopic)),
-            Some(trim) => Some((client.also(Delete, stream)?, trim)),
+            // The trim comes after the append, too late to refuse the command.
+            Some(trim) => {
+                client.cursors().check_kind(stream, LogOperation::RedisTrim)?;
+                Some((client.also(Delete, stream)?, trim))
+            }
             None => None,
         };
 

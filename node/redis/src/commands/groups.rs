@@ -54,7 +54,7 @@ pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
         client.queues().create_stream(&client.caller(), place.key).await?;
     }
     let (cursor, start) = place.find(client).await?;
-    client.cursors().open(&cursor, start).await?;
+    client.cursors().open_group(&cursor, start).await?;
     Ok(Reply::OK)
 }
 
@@ -70,7 +70,7 @@ pub async fn set_id(client: &Client, words: Words<'_>) -> Result<Reply> {
 
 pub async fn destroy(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let cursor = client.group(Delete, words.name()?, words.name()?)?;
-    client.cursors().close(&cursor).await?;
+    client.cursors().close_group(&cursor).await?;
     client.audit(format_args!("XGROUP DESTROY {} {}", cursor.stream.name(), cursor.name));
     Ok(Reply::Integer(1))
 }

@@ -2,7 +2,7 @@
 use std::fmt::Write;
 
 use model::controller::security::Operation;
-use model::stream::StreamRefusal;
+use model::controller::topology::LogOperation;
 use node_core::access::{Delete, Describe, Permit};
 use node_core::base::Pattern;
 use node_core::cursors::StreamHandle;
@@ -57,8 +57,8 @@ pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         streams.extend(client.find(Delete, words.name()?)?);
     }
     // The keys go together or not at all.
-    if streams.iter().any(|stream| !stream.queue().is_own_stream()) {
-        return Err(Failure::denied(StreamRefusal::NotOwnTopic));
+    for stream in &streams {
+        client.cursors().check_kind(stream, LogOperation::RedisDelete)?;
     }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());
@@ -77,12 +77,12 @@ pub fn may_flush(client: &Client, mut words: Words<'_>) -> Result<()> {
     }
 }
 
-/// Spares queues and plain topics.
+/// Spares what other protocols have made.
 pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
     may_flush(client, words)?;
     let mut streams = Vec::new();
     for stream in client.queues().streams() {
-        if stream.queue().is_own_stream() {
+        if client.shared.image().allows(stream.queue(), LogOperation::RedisFlush) {
             streams.push(client.also(Delete, &stream)?);
         }
     }

@@ -206,7 +206,7 @@ impl<'a> Reader<'a> {
     async fn check_one(self, key: &str, member: Member<'_>) -> Result<()> {
         let checked = async {
             if !self.is_down(&self.client.group(Read, key, member.group)?.stream) {
-                self.client.cursors().describe_cursor(&self.client.group(Describe, key, member.group)?).await?;
+                self.client.cursors().check_group(&self.client.group(Describe, key, member.group)?).await?;
             }
             Ok(())
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use model::GroupId;
-use model::controller::topology::{Origin, Queue};
+use model::controller::topology::Queue;
 use model::cursor::ackset::{AckSet, CursorId};
 use model::limits::DEAD_TARGETS_MAX;
 use tokio::time::sleep;
@@ -41,7 +41,7 @@ impl Outbox for OfQueue<'_> {
 
         let further = targets.split_off(targets.len().min(DEAD_TARGETS_MAX));
         let (with_subjects, others): (Vec<_>, Vec<_>) =
-            further.into_iter().partition(|target| target.spec.stream == Some(Origin::Nats));
+            further.into_iter().partition(|target| target.kind().has_subjects());
         self.publish(batch, offset, &with_subjects).await;
         self.publish(batch, offset, &others).await;
         Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
@@ -56,7 +56,7 @@ impl Outbox for OfQueue<'_> {
         // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
         let image = self.cursors.image();
         let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
-        if queue.is_some_and(|queue| queue.spec.stream == Some(Origin::Nats)) {
+        if queue.is_some_and(|queue| queue.kind().has_subjects()) {
             letter.key = None;
         }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
+use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use sha2::{Digest, Sha256};
@@ -42,6 +43,8 @@ pub enum StreamError {
     /// Nothing has changed.
     #[error(transparent)]
     Refused(#[from] StreamRefusal),
+    #[error(transparent)]
+    Kind(#[from] KindRefusal),
     #[error(transparent)]
     Level(#[from] LevelTooLow),
     #[error(transparent)]
@@ -80,6 +83,9 @@ impl Cursors {
         entry: &NewEntry<'_>,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
         self.image.borrow().require(Level::V4)?;
+        if !matches!(entry.id, WantedId::Next | WantedId::NextIf(_)) {
+            self.check_kind(stream, LogOperation::RedisSetId)?;
+        }
         self.check_disks(stream)?;
         let queue = stream.queue().clone();
 
@@ -103,6 +109,11 @@ impl Cursors {
                 Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
             }
         }))
+    }
+
+    /// Refuses what the kind of the log forbids, by this node's image.
+    pub fn check_kind(&self, stream: &StreamHandle, operation: LogOperation) -> Result<(), StreamError> {
+        Ok(self.image.borrow().check_kind(stream.queue(), operation)?)
     }
 
     /// A leader's refusal for lack of space looks like an unknown outcome, so the gateway refuses first.
@@ -194,11 +205,22 @@ impl Cursors {
 
     /// Deletes the oldest records, whatever cursors have read, and returns their number.
     pub async fn trim(&self, stream: &Permit<Delete, StreamHandle>, trim: TrimRequest) -> Result<u64, StreamError> {
+        self.check_kind(stream, LogOperation::RedisTrim)?;
+        self.erase_oldest(stream, trim).await
+    }
+
+    /// As [`Self::trim`], for a room that has judged the kind of the log.
+    pub(crate) async fn erase_oldest(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        trim: TrimRequest,
+    ) -> Result<u64, StreamError> {
         self.change(stream, Call::Trim(trim)).await
     }
 
     /// Removes single records, and returns how many there were. Kafka's clients see them until the log start passes.
     pub async fn remove(&self, stream: &Permit<Delete, StreamHandle>, ids: &[Id]) -> Result<u64, StreamError> {
+        self.check_kind(stream, LogOperation::RedisTrim)?;
         let mut removed = 0;
         for some in ids.chunks(LOOKUPS_MAX) {
             removed += self.change(stream, Call::Remove(some.to_vec())).await?;
@@ -206,8 +228,8 @@ impl Cursors {
         Ok(removed)
     }
 
-    /// As [`Self::remove`], for up to a page of records that were read.
-    pub async fn erase(
+    /// As [`Self::remove`], for up to a page of records that were read by a room that has judged the kind of the log.
+    pub(crate) async fn erase(
         &self,
         stream: &Permit<Delete, StreamHandle>,
         records: Vec<Position>,
@@ -220,6 +242,7 @@ impl Cursors {
         stream: &Permit<Write, StreamHandle>,
         last: StreamCounters,
     ) -> Result<(), StreamError> {
+        self.check_kind(stream, LogOperation::RedisSetId)?;
         self.change(stream, Call::SetLast(last)).await.map(drop)
     }
 
@@ -253,7 +276,12 @@ impl Cursors {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
-                        CallError::Refused(refusal) => return Err(refusal.into()),
+                        CallError::Refused(refusal) => {
+                            if refusal == StreamRefusal::Exists && matches!(call, Call::Cursor(..)) {
+                                self.check_kind(stream, LogOperation::RedisUseConsumer)?;
+                            }
+                            return Err(refusal.into());
+                        }
                         CallError::NotPulled(why) => return Err(why.into()),
                         CallError::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
                     },

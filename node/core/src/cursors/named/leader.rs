@@ -15,6 +15,7 @@ mod upgrade;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::controller::topology::LogOperation;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
@@ -173,7 +174,7 @@ impl Cursors {
         let limited = trim.limit.map_or(wanted, |limit| wanted.min(extent.start.saturating_add_unsigned(limit)));
         let block = i64::try_from(trim.block).unwrap_or(i64::MAX).max(1);
         let before = if limited == end { end } else { limited - limited % block };
-        if before <= extent.start && handle.queue.is_own_stream() {
+        if before <= extent.start && self.image.borrow().allows(&handle.queue, LogOperation::GovernTopic) {
             return Ok(Outcome::Changed(0));
         }
         handle.change(Command::Trim { before }).await

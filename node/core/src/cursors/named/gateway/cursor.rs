@@ -1,7 +1,7 @@
 //! The gateway's side of named cursors. Invariant: a take, a claim and an opening keep one token through all their
 //! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
 use model::controller::security::Resource;
-use model::controller::topology::{DEFAULT_VHOST, is_topic_name};
+use model::controller::topology::{DEFAULT_VHOST, LogOperation, is_topic_name};
 use model::stream::{Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
 
 use super::{LOOKUPS_MAX, StreamError, unexpected};
@@ -27,9 +27,45 @@ impl Cursors {
         self.change(&cursor.stream, open).await.map(drop)
     }
 
+    /// As [`Self::open`], for a client that takes an existing cursor for its own group.
+    pub async fn open_group(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
+        let opened = self.open(cursor, from).await;
+        if opened != Err(StreamError::Refused(StreamRefusal::Exists)) {
+            return opened;
+        }
+        match self.group_view(cursor).await {
+            Ok(_) | Err(StreamError::Refused(StreamRefusal::NoCursor)) => opened,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails unless the cursor exists, and is a group.
+    pub async fn check_group(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<(), StreamError> {
+        self.group_view(cursor).await.map(drop)
+    }
+
+    /// A group is a cursor without leases.
+    async fn group_view(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
+        let view = self.view_of(cursor).await?;
+        if view.rules.leases.is_some() {
+            self.check_kind(&cursor.stream, LogOperation::RedisUseConsumer)?;
+        }
+        Ok(view)
+    }
+
     /// Removes the cursor with its pending messages.
     pub async fn close(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
         let generation = self.view_of(cursor).await?.generation;
+        self.close_generation(cursor, generation).await
+    }
+
+    /// As [`Self::close`], if the cursor is a group.
+    pub async fn close_group(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
+        let generation = self.group_view(cursor).await?.generation;
+        self.close_generation(cursor, generation).await
+    }
+
+    async fn close_generation(&self, cursor: &NamedCursor, generation: u64) -> Result<(), StreamError> {
         match self.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
             // An attempt whose response was lost may have closed it.
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),

@@ -91,6 +91,11 @@ impl Cursors {
             handle.confirm().await?;
         }
         let which = handle.find(name).await?;
+        // Each command names this generation, so none reaches a cursor that gets the name meanwhile.
+        if call.is_for_group() && handle.named(which, |cursor, _| cursor.leases().is_some())? {
+            handle.confirm().await?;
+            return Err(StreamRefusal::Exists.into());
+        }
         let change = |change| handle.change(Command::Change(which, change));
 
         let outcome = match call {

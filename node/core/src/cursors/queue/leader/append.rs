@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use model::controller::topology::Overflow;
+use model::controller::topology::{LogOperation, Overflow};
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
 use model::limits::CURSOR_BYTES_PUBLISHED;
 use model::machine::AppendError;
@@ -215,7 +215,8 @@ impl Cursors {
             handle.of_queue.read_tail();
             failed = Some(Unpublished::NotHere);
         }
-        if handle.queue.is_own_stream() && self.awaits_upgrade(handle) {
+        let has_own_ids = self.image.borrow().allows(&handle.queue, LogOperation::GovernTopic);
+        if has_own_ids && self.awaits_upgrade(handle) {
             handle.of_named.needs_maintenance.notify_one();
             failed = Some(Unpublished::NotHere);
         }

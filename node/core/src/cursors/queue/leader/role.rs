@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use model::controller::topology::LogOperation;
 use model::cursor::ackset::Config;
 use model::stream::Command;
 use tokio::time::{Instant, sleep};
@@ -121,7 +122,8 @@ async fn begin_stream(cursors: &Cursors, handle: &Handle) {
         sleep(AGAIN).await;
     }
     let has_begun = || handle.local.raft().partition(|machine| machine.stream().has_head()) == Some(true);
-    while handle.queue.is_own_stream() && !has_begun() && handle.of_named.turns.run(Command::Begin).await.is_err() {
+    let has_own_ids = cursors.image().allows(&handle.queue, LogOperation::GovernTopic);
+    while has_own_ids && !has_begun() && handle.of_named.turns.run(Command::Begin).await.is_err() {
         sleep(AGAIN).await;
     }
 }

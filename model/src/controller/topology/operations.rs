@@ -1,0 +1,207 @@
+//! The one table of what an operation does to a kind of log. It has the operations whose result depends on the kind.
+//! Every door reads every kind and appends to it, Kafka's verbs and an operator's deletion reach every kind, and
+//! whatever needs the cursor of a queue finds none in a stream.
+
+use std::fmt;
+
+use super::{LogKind, Queue};
+use crate::controller::Image;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogOperation {
+    /// A stream gives ids by the leader's time, and its own limits replace the default retention of its topic.
+    GovernTopic,
+    /// XTRIM, XDEL, and XADD with MAXLEN or MINID.
+    RedisTrim,
+    /// XSETID, and XADD with a chosen id.
+    RedisSetId,
+    /// DEL and UNLINK.
+    RedisDelete,
+    /// FLUSHALL and FLUSHDB.
+    RedisFlush,
+    /// A command that creates or changes a group, where a JetStream consumer has the group's name.
+    RedisUseConsumer,
+    /// queue.delete, also through the management API.
+    AmqpDelete,
+    /// basic.consume without `x-stream-offset`, by a connection that has declared the name as an ordinary queue.
+    AmqpConsumeAsQueue,
+    /// The update, the purge and the deletion of a stream, and the deletion of a message.
+    NatsChange,
+    /// The winning policy takes effect, if it applies to `queues`.
+    PolicyForQueues,
+    /// The winning policy takes effect, if it applies to `all` or to the type of the queue.
+    PolicyForAll,
+}
+
+/// A cell of the table: whether the operation takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    Yes,
+    No,
+    /// Not if the stream has taken over an older topic, whose records are meant for other consumers too.
+    OwnTopic,
+    /// Not if a NATS client has sealed the stream.
+    Unsealed,
+}
+
+impl LogKind {
+    #[rustfmt::skip]
+    fn rule(self, operation: LogOperation) -> Rule {
+        use LogOperation::*;
+        use Rule::*;
+
+        let [topic, queue, rabbit, redis, jetstream, bucket] = match operation {
+            //                     topic queue RabbitMQ  Redis JetStream bucket
+            GovernTopic        => [No,   No,   OwnTopic, Yes,  Yes,      Yes],
+            RedisTrim          => [No,   No,   OwnTopic, Yes,  Unsealed, No ],
+            RedisSetId         => [No,   No,   OwnTopic, Yes,  Unsealed, No ],
+            RedisDelete        => [No,   No,   OwnTopic, Yes,  Unsealed, No ],
+            RedisFlush         => [No,   No,   No,       Yes,  No,       No ],
+            RedisUseConsumer   => [No,   No,   No,       No,   No,       No ],
+            AmqpDelete         => [No,   Yes,  Yes,      Yes,  Unsealed, No ],
+            AmqpConsumeAsQueue => [No,   Yes,  Yes,      No,   No,       No ],
+            NatsChange         => [No,   No,   No,       No,   Yes,      Yes],
+            PolicyForQueues    => [No,   Yes,  Yes,      No,   No,       No ],
+            PolicyForAll       => [No,   Yes,  Yes,      Yes,  No,       No ],
+        };
+        match self {
+            Self::Topic => topic,
+            Self::Queue => queue,
+            Self::RabbitStream => rabbit,
+            Self::RedisStream => redis,
+            Self::JetStream => jetstream,
+            Self::Bucket => bucket,
+        }
+    }
+}
+
+/// The kind of a log forbids an operation. Nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KindRefusal {
+    kind: LogKind,
+    name: String,
+    operation: LogOperation,
+}
+
+impl fmt::Display for KindRefusal {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, name, operation } = self;
+        let why = if *operation == LogOperation::RedisUseConsumer {
+            "has a JetStream consumer of this name, which only NATS' clients use: give the group another name"
+        } else if *operation == LogOperation::AmqpConsumeAsQueue {
+            "is no queue, so a worker would skip its backlog and lose what it requeues: consume with x-stream-offset, \
+             or give the queue another name"
+        } else if kind.rule(*operation) == Rule::Unsealed {
+            "is sealed: nobody changes it, and only NATS' clients and operators delete it"
+        } else if *kind == LogKind::Bucket {
+            "belongs to NATS: only its clients and operators change or delete it"
+        } else {
+            "may have other consumers, which would lose messages: only a stream with a topic of its own is changed so"
+        };
+        write!(out, "{kind} '{name}' {why}")
+    }
+}
+
+impl std::error::Error for KindRefusal {}
+
+impl Image {
+    /// Whether the operation takes effect on the log of this queue or stream.
+    pub fn allows(&self, queue: &Queue, operation: LogOperation) -> bool {
+        match queue.kind().rule(operation) {
+            Rule::Yes => true,
+            Rule::No => false,
+            Rule::OwnTopic => queue.made_topic,
+            Rule::Unsealed => self.subject_stream(queue).is_none_or(|stream| !stream.limits.is_sealed),
+        }
+    }
+
+    /// As [`Self::allows`], for an operation that a client has asked for.
+    ///
+    /// # Errors
+    /// The kind of the log forbids the operation.
+    pub fn check_kind(&self, queue: &Queue, operation: LogOperation) -> Result<(), KindRefusal> {
+        if self.allows(queue, operation) {
+            return Ok(());
+        }
+        Err(KindRefusal { kind: queue.kind(), name: queue.name.clone(), operation })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::LogOperation::*;
+    use super::*;
+    use crate::controller::topology::{Origin, QueueSpec, SubjectStream};
+    use crate::ids::{GroupId, TopicId};
+    use crate::stream::StreamLimits;
+
+    const REDIS_CHANGES: [LogOperation; 3] = [RedisTrim, RedisSetId, RedisDelete];
+
+    fn log(name: &str, origin: Option<Origin>) -> Queue {
+        Queue {
+            vhost: "/".to_owned(),
+            name: name.to_owned(),
+            spec: QueueSpec { stream: origin, ..QueueSpec::default() },
+            topic: TopicId([1; 16]),
+            partition_group: GroupId(1024),
+            made_topic: true,
+        }
+    }
+
+    fn refusal(image: &Image, queue: &Queue, operation: LogOperation) -> String {
+        image.check_kind(queue, operation).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn only_nats_deletes_in_or_of_a_bucket() {
+        let image = Image::default();
+        let bucket = log("KV_limits", Some(Origin::Nats));
+        for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
+            assert!(refusal(&image, &bucket, operation).starts_with("bucket 'KV_limits' belongs to NATS"));
+            assert!(image.allows(&log("KV_limits", Some(Origin::Redis)), operation), "a name makes no bucket");
+        }
+        assert!(image.allows(&bucket, NatsChange));
+    }
+
+    #[test]
+    fn a_seal_binds_redis_and_amqp() {
+        let open = Image::default();
+        let stream = log("orders", Some(Origin::Nats));
+        let limits = StreamLimits { is_sealed: true, ..StreamLimits::default() };
+        let mut sealed = Image::default();
+        let sections = Arc::make_mut(&mut Arc::make_mut(&mut sealed.settings).sections);
+        let rules = Arc::new(SubjectStream { limits, ..SubjectStream::default() });
+        Arc::make_mut(&mut sections.subject_streams).insert(stream.partition_group.0, rules);
+
+        for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
+            assert!(open.allows(&stream, operation));
+            assert!(refusal(&sealed, &stream, operation).starts_with("JetStream stream 'orders' is sealed"));
+        }
+        assert!(sealed.allows(&stream, NatsChange));
+    }
+
+    #[test]
+    fn a_stream_that_has_taken_over_a_topic_leaves_its_records_alone() {
+        let image = Image::default();
+        let own = log("events", Some(Origin::Amqp));
+        let taken_over = Queue { made_topic: false, ..own.clone() };
+        for operation in REDIS_CHANGES {
+            assert!(image.allows(&own, operation));
+            for shared in [&taken_over, &log("jobs", None), &log("orders", Some(Origin::Partition))] {
+                assert!(refusal(&image, shared, operation).contains("a topic of its own"));
+            }
+        }
+        assert!(image.allows(&own, GovernTopic) && !image.allows(&taken_over, GovernTopic));
+        assert!(image.allows(&taken_over, AmqpDelete));
+    }
+
+    #[test]
+    fn what_goes_by_pattern_keeps_to_its_own_kinds() {
+        let reached = |operation| Vec::from_iter(LogKind::ALL.into_iter().filter(|it| it.rule(operation) != Rule::No));
+        assert_eq!(reached(RedisFlush), [LogKind::RedisStream]);
+        assert_eq!(reached(PolicyForQueues), [LogKind::Queue, LogKind::RabbitStream]);
+        assert_eq!(reached(PolicyForAll), [LogKind::Queue, LogKind::RabbitStream, LogKind::RedisStream]);
+    }
+}

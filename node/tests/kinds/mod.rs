@@ -1,0 +1,43 @@
+//! What one protocol does to the logs of another, where that depends on more than the verb and the kind. The clients of
+//! Redis and NATS block the test's own thread, and the node runs on the runtime's others.
+use harness::nats::{Message, Nats};
+use node::config::Extras;
+use serde_json::json;
+
+use crate::amqp::frames::listening;
+use crate::support::free_address;
+use crate::support::node::{Node, start_with_extras};
+use crate::unsent::redis::run;
+
+async fn start() -> Node {
+    let mut extras = Extras::default();
+    extras.redis.bind = Some(free_address());
+    extras.nats.bind = Some(free_address());
+    start_with_extras(extras, listening).await
+}
+
+/// Makes the JetStream stream `orders`, with one message and the consumer `billing`.
+fn add_orders(node: &Node) {
+    let mut nats = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    nats.ask("STREAM.CREATE.orders", &json!({"subjects": ["orders"]}));
+    nats.request(Message::new("orders", "book")).unwrap();
+    let config = json!({"durable_name": "billing", "ack_policy": "explicit"});
+    nats.ask("CONSUMER.CREATE.orders.billing", &json!({"config": config}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_meets_a_jetstream_consumer_takes_from_no_key_and_halts_its_transaction() {
+    let node = start().await;
+    add_orders(&node);
+    run(&node, "XADD jobs * task pay;XGROUP CREATE jobs billing 0");
+
+    for command in ["XGROUP CREATE orders billing 0", "XREADGROUP GROUP billing ann STREAMS jobs orders > >"] {
+        let reply = run(&node, command);
+        assert!(reply.starts_with("-ERR JetStream stream 'orders' has a JetStream consumer"), "{reply}");
+    }
+    let replies = run(&node, "MULTI;XREADGROUP GROUP billing ann STREAMS orders >;DEL jobs;EXEC");
+    assert!(replies.contains("has a JetStream consumer") && replies.contains("-ERR not run"), "{replies}");
+
+    assert!(run(&node, "XGROUP CREATE jobs billing 0").starts_with("-BUSYGROUP"));
+    assert!(run(&node, "XREADGROUP GROUP billing ann STREAMS jobs >").contains("pay"));
+}
