@@ -1,6 +1,6 @@
-//! What the channels of one connection share: user, output and exclusive queues.
+//! What the channels of one connection share: user, output, exclusive queues, and the streams it takes for queues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub struct Session {
     /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,
     exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
+    /// The streams that the client has declared as ordinary queues.
+    taken_for_queues: Mutex<BTreeSet<TopicId>>,
 }
 
 impl Session {
@@ -50,6 +52,7 @@ impl Session {
             full_notified,
             owner,
             exclusive: Mutex::default(),
+            taken_for_queues: Mutex::default(),
         }
     }
 
@@ -69,6 +72,19 @@ impl Session {
     /// This queue ends with the connection.
     pub fn own(&self, queue: &Arc<Queue>) {
         self.exclusive.lock().insert(queue.topic, queue.clone());
+    }
+
+    pub fn note_taken_for_queue(&self, stream: &Queue) {
+        let mut taken = self.taken_for_queues.lock();
+        // Deleted streams are dropped whenever the set has doubled, which bounds it.
+        if taken.insert(stream.topic) && taken.len().is_power_of_two() {
+            let image = self.rooms().image();
+            taken.retain(|topic| image.topic_by_id(*topic).is_some());
+        }
+    }
+
+    pub fn takes_for_queue(&self, stream: &Queue) -> bool {
+        self.taken_for_queues.lock().contains(&stream.topic)
     }
 
     /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in

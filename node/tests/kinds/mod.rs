@@ -3,8 +3,10 @@
 use harness::nats::{Message, Nats};
 use node::config::Extras;
 use serde_json::json;
+use wire::amqp::method::{Method, basic, queue};
+use wire::amqp::{Table, Value};
 
-use crate::amqp::frames::listening;
+use crate::amqp::frames::{Frames, listening, rules, short};
 use crate::support::free_address;
 use crate::support::node::{Node, start_with_extras};
 use crate::unsent::redis::run;
@@ -40,4 +42,40 @@ async fn a_command_that_meets_a_jetstream_consumer_takes_from_no_key_and_halts_i
 
     assert!(run(&node, "XGROUP CREATE jobs billing 0").starts_with("-BUSYGROUP"));
     assert!(run(&node, "XREADGROUP GROUP billing ann STREAMS jobs >").contains("pay"));
+}
+
+/// A channel that may read streams.
+async fn with_prefetch(node: &Node) -> Frames {
+    let mut client = Frames::channel(node).await;
+    client.ask(1, basic::Qos { prefetch_count: 10, ..Default::default() }).await;
+    client
+}
+
+async fn assert_consumes(client: &mut Frames, name: &str, arguments: Table) {
+    let answer = client.ask(1, basic::Consume { queue: short(name), arguments, ..Default::default() }).await;
+    assert!(matches!(answer, Method::Basic(basic::Method::ConsumeOk(_))), "{name}: {answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_starts() {
+    let node = start().await;
+    add_orders(&node);
+    run(&node, "XADD jobs * task pay");
+
+    for name in ["jobs", "orders"] {
+        let mut worker = Frames::channel(&node).await;
+        worker.declare(name, Table::default()).await;
+        // The second refusal is on a channel that has declared nothing.
+        for no_ack in [false, true] {
+            worker.send(1, basic::Consume { queue: short(name), no_ack, ..Default::default() }).await;
+            assert!(worker.channel_closed(406).await.contains("consume with x-stream-offset"));
+        }
+        worker.ask(1, basic::Qos { prefetch_count: 10, ..Default::default() }).await;
+        assert_consumes(&mut worker, name, rules(&[("x-stream-offset", Value::text("next"))])).await;
+
+        let mut reader = with_prefetch(&node).await;
+        reader.ask(1, queue::Declare { queue: short(name), passive: true, ..Default::default() }).await;
+        reader.declare(name, rules(&[("x-queue-type", Value::text("stream"))])).await;
+        assert_consumes(&mut reader, name, Table::default()).await;
+    }
 }

@@ -81,7 +81,13 @@ impl Channel {
                 Some(_) => {}
                 None => is_new = true,
             }
-            rooms.queues.declare_queue(&self.session.caller, &vhost, name, spec).await.map_err(refused)?
+            let wants_stream = rooms.image().has_stream_type(&vhost, &spec);
+            let queue = rooms.queues.declare_queue(&self.session.caller, &vhost, name, spec).await.map_err(refused)?;
+            // Publishers declare too, so only a later basic.consume can be refused.
+            if queue.is_stream() && !wants_stream {
+                self.session.note_taken_for_queue(&queue);
+            }
+            queue
         };
         if queue.spec.exclusive == Some(self.session.owner) {
             self.session.own(&queue);

@@ -1,6 +1,6 @@
 //! Translates basic.consume on a stream into a reader, with RabbitMQ's arguments and refusals.
 
-use model::controller::topology::{Queue, age_ms};
+use model::controller::topology::{LogOperation, Queue, age_ms};
 use model::exchange::ArgValue;
 use node_core::cursors::{HeaderFilter, ReaderSpec, ReaderStart};
 use wire::amqp::{Table, Value};
@@ -13,6 +13,11 @@ pub(super) const OFFSET: &str = "x-stream-offset";
 
 impl Channel {
     pub(super) fn following(&self, stream: &Queue, arguments: &Table, no_ack: bool) -> Result<ReaderSpec> {
+        if arguments.get(OFFSET).is_none() && self.session.takes_for_queue(stream) {
+            let checked = self.session.rooms().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
+            checked.map_err(|refusal| failure!(PreconditionFailed, "{refusal}"))?;
+        }
+
         let stream = format!("stream '{}' in vhost '{}'", stream.name, stream.vhost);
         if self.consumers.prefetch == 0 {
             return Err(failure!(PreconditionFailed, "consumer prefetch count is not set for {stream}"));
