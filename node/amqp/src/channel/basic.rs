@@ -16,7 +16,7 @@ use wire::amqp::method::basic::{self, Method};
 use super::acknowledge::Held;
 use super::consumers::{Consumer, credit, readable, traced};
 use super::queues::{clamp, unanswered};
-use super::{Channel, argument, text};
+use super::{Channel, argument, streams, text};
 use crate::assembly::Content;
 use crate::failure::{Result, failure};
 use crate::output;
@@ -99,6 +99,9 @@ impl Channel {
         let (events, inbox) = mpsc::channel(EVENTS);
         let queues = &self.session.rooms().queues;
         queues.warn_unless_stream(&queue);
+        if consume.arguments.get(streams::OFFSET).is_some() {
+            queues.warn_of_offset(&queue);
+        }
         let subscribed = if queue.is_stream() {
             let reader = self.following(&queue, &consume.arguments, consume.no_ack)?;
             queues.cursors().follow(&queue, reader, events).await

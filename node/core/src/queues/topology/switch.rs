@@ -65,4 +65,16 @@ impl Queues {
             tracing::warn!(vhost = queue.vhost, queue = queue.name, "{STREAM_IN_NAME_ONLY}");
         }
     }
+
+    /// Logs once in a while that a consumer of an ordinary queue says where it starts, and so expects a stream.
+    pub fn warn_of_offset(&self, queue: &Queue) {
+        if QueueKind::of(queue) == QueueKind::Queue && self.0.mistaken_streams.count("offset").is_some() {
+            tracing::warn!(
+                vhost = queue.vhost,
+                queue = queue.name,
+                "x-stream-offset has no effect on an ordinary queue, so this consumer takes the messages from the \
+                 others; declare a stream for it"
+            );
+        }
+    }
 }
