@@ -7,6 +7,7 @@ mod cursor;
 mod dev;
 mod escapes;
 mod group;
+mod kinds;
 mod node;
 mod queue;
 mod records;

@@ -3,14 +3,18 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use model::controller::topology::DEFAULT_VHOST;
+use model::controller::topology::{DEFAULT_VHOST, LogKind};
+use node_core::base::SPARED_BY_POLICY;
 use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 use serde_json::{Value, json};
 
-use super::output::{print, table, warn};
+use super::output::{counted, note, print, table, warn};
 use super::quantity::{argument, arguments};
 use super::queue::{absent, shown};
 use super::{Admin, Output, delete, get, post, segment};
+
+/// The most names of one kind in a line; `policy ls -o json` has all.
+const NAMES_SHOWN: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -78,6 +82,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 table(head, &policies.iter().map(row).collect::<Vec<_>>())
                     + &policies.iter().map(older_matching).collect::<String>()
             })?;
+            policies.iter().for_each(warn_of_spared);
         }
         Verb::Set { name, pattern, definition, priority, apply_to } => {
             let definition = arguments(ArgumentsOf::Policy, definition)?;
@@ -85,7 +90,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             post(address, "/v1/policies", &json!(wanted)).await?.json::<Value>()?;
             print(format, &wanted, |wanted| format!("policy {} is there\n", wanted.name))?;
             absent::exchanges(address, &wanted.vhost, &wanted.definition).await;
-            warn_if_unused(address, &wanted).await;
+            note_reach(address, &wanted).await;
         }
         Verb::Delete { name } => {
             let path = format!("/v1/policies/{}", segment(&name));
@@ -96,18 +101,37 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A misspelt pattern matches nothing. Nodes count a policy's queues only, so one that is meant for exchanges passes.
-async fn warn_if_unused(address: &str, wanted: &PolicyDeclaration) {
-    if wanted.apply_to == "exchanges" || wanted.definition.contains_key("alternate-exchange") {
-        return;
-    }
-
+/// Says what the policy applies to, since a pattern may match more than was meant, or nothing.
+async fn note_reach(address: &str, wanted: &PolicyDeclaration) {
     let policies = get(address, "/v1/policies").await.and_then(|response| response.json::<Vec<PolicyReport>>());
-    for PolicyReport { policy, queues, .. } in policies.unwrap_or_default() {
-        if policy.vhost == wanted.vhost && policy.name == wanted.name && queues == 0 {
-            warn(format!("policy {} applies to no queue yet (see `flotilla queue ls`)", policy.name));
+    let is_wanted = |report: &PolicyReport| report.policy.vhost == wanted.vhost && report.policy.name == wanted.name;
+    let Some(report) = policies.unwrap_or_default().into_iter().find(is_wanted) else { return };
+
+    for kind in LogKind::ALL {
+        if let Some(names) = report.reaches.get(kind.key()) {
+            note(format!("it applies to {}", listed(kind, names)));
         }
     }
+    warn_of_spared(&report);
+
+    // Nodes count a policy's queues only.
+    let is_for_exchanges = wanted.apply_to == "exchanges" || wanted.definition.contains_key("alternate-exchange");
+    if report.queues == 0 && !is_for_exchanges {
+        warn(format!("policy {} applies to no queue yet (see `flotilla queue ls`)", wanted.name));
+    }
+}
+
+fn warn_of_spared(report: &PolicyReport) {
+    if !report.spared_redis_streams.is_empty() {
+        let streams = listed(LogKind::RedisStream, &report.spared_redis_streams);
+        warn(format!("policy {} does not bound {streams} ({SPARED_BY_POLICY})", report.policy.name));
+    }
+}
+
+fn listed(kind: LogKind, names: &[String]) -> String {
+    let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
+    let rest = if names.len() > NAMES_SHOWN { ", ..." } else { "" };
+    format!("{}: {shown}{rest}", counted(names.len() as u64, &kind.to_string()))
 }
 
 /// A note on a policy that would apply to other queues if it were set again; else nothing.

@@ -28,7 +28,7 @@ pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use error::{Error, Leader};
 pub use pattern::Pattern;
-pub use policies::Policies;
+pub use policies::{Policies, SPARED_BY_POLICY};
 
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! What one protocol does to the logs of another, where that depends on more than the verb and the kind. The clients of
 //! Redis and NATS block the test's own thread, and the node runs on the runtime's others.
 use harness::nats::{Message, Nats};
+use node::access::Caller;
+use node::base::Policies;
 use node::config::Extras;
 use serde_json::json;
 use wire::amqp::method::{Method, basic, queue};
@@ -78,4 +80,38 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
         reader.declare(name, rules(&[("x-queue-type", Value::text("stream"))])).await;
         assert_consumes(&mut reader, name, Table::default()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
+    let node = start().await;
+    add_orders(&node);
+    run(&node, "XADD jobs * task pay");
+    let rooms = node.rooms();
+    let set = async |name: &str, apply_to: &str, priority: i32, bytes: i64| {
+        let wanted = json!({
+            "name": name, "pattern": ".*", "apply-to": apply_to, "priority": priority,
+            "definition": {"max-length-bytes": bytes},
+        });
+        rooms.queues.set_policy(&Caller::owner(), serde_json::from_value(wanted).unwrap()).await.unwrap();
+    };
+    let retention = |name: &str| {
+        let image = rooms.image();
+        Policies::default().retention(&image, image.topic(name).unwrap(), None)
+    };
+    let unlimited = [retention("jobs"), retention("orders")];
+
+    set("strict", "all", 1, 1_000).await;
+    assert_ne!(retention("jobs"), unlimited[0]);
+    assert_eq!(retention("orders"), unlimited[1]);
+
+    set("cap", "queues", 2, 100_000).await;
+    assert_eq!(retention("jobs"), unlimited[0], "the stricter policy stays covered");
+    let reports = rooms.queues.policy_reports();
+    assert_eq!(reports[0].spared_redis_streams, ["jobs"]);
+    assert!(reports.iter().all(|report| report.queues == 0), "{reports:?}");
+
+    set("streams", "streams", 3, 100_000).await;
+    assert_ne!(retention("jobs"), unlimited[0]);
+    assert!(rooms.queues.policy_reports()[0].spared_redis_streams.is_empty());
 }

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::{LogKind, Queue};
+use super::{AppliesTo, LogKind, Policy, Queue};
 use crate::controller::Image;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +124,14 @@ impl Image {
             return Ok(());
         }
         Err(KindRefusal { kind: queue.kind(), name: queue.name.clone(), operation })
+    }
+}
+
+impl Policy {
+    /// Whether the policy takes effect on a log of this kind for which it has won.
+    pub fn reaches(&self, kind: LogKind) -> bool {
+        let is_for_queues = self.applies_to == AppliesTo::Queues;
+        kind.rule(if is_for_queues { LogOperation::PolicyForQueues } else { LogOperation::PolicyForAll }) == Rule::Yes
     }
 }
 

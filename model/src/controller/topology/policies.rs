@@ -53,7 +53,7 @@ const WITHOUT_EFFECT: [&str; 24] = [
 pub enum AppliesTo {
     /// Queues and exchanges.
     All,
-    /// Queues of every type.
+    /// RabbitMQ's queues of every type, its streams too.
     Queues,
     Classic,
     Quorum,

@@ -1,21 +1,30 @@
 //! Finds the policy of a queue or an exchange, and what a topic retains under the policy of its stream. Owns this
 //! node's compiled patterns, and refreshes them when the image has other policies.
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::NodeId;
-use model::controller::topology::{LogOperation, Policy, Queue, RetentionArguments, Topology};
+use model::controller::topology::{LogKind, LogOperation, Policy, Queue, RetentionArguments, Topology};
 use model::controller::{Image, Topic};
 use model::limits::NAME_BYTES_MAX;
-use model::retention;
+use model::{GroupId, NodeId, retention};
 use parking_lot::Mutex;
 
 use super::pattern::Pattern;
 
-/// The compiled policies of each virtual host, in the order of their names.
+/// What an operator is told about a stream of [`Policies::sparing`].
+pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, and keeps other policies from \
+    it; for a limit, set a policy of higher priority with `--apply-to streams`";
+/// The log of one process names so many such streams. `flotilla policy ls` counts them all.
+const WARNINGS_MAX: usize = 100;
+
 #[derive(Default)]
-pub struct Policies(Mutex<BTreeMap<String, Arc<[Compiled]>>>);
+pub struct Policies {
+    /// The compiled policies of each virtual host, in the order of their names.
+    by_vhost: Mutex<BTreeMap<String, Arc<[Compiled]>>>,
+    /// The spared streams that the log has named.
+    warned: Mutex<BTreeSet<GroupId>>,
+}
 
 struct Compiled {
     /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
@@ -35,13 +44,39 @@ impl Policies {
             return rules.within(own.limits.age_ms, None);
         }
         let policy = self.of_queue(&image.topology, stream);
+        if policy.is_none() {
+            self.warn_if_spared(&image.topology, stream);
+        }
         let RetentionArguments { age_ms, bytes } = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy));
         rules.within(age_ms, bytes)
     }
 
-    /// The policy of a queue, with its name.
+    /// The policy of a queue, with its name. If the winner does not reach this kind of log, no other policy takes its
+    /// place: that one may be stricter, and would delete messages.
     pub fn of_queue(&self, topology: &Topology, queue: &Queue) -> Option<(Arc<str>, Arc<Policy>)> {
+        self.winner(topology, queue).filter(|(_, policy)| policy.reaches(queue.kind()))
+    }
+
+    /// The name of the policy that wins for a Redis stream and has limits, but does not reach the stream.
+    pub fn sparing(&self, topology: &Topology, stream: &Queue) -> Option<Arc<str>> {
+        if stream.kind() != LogKind::RedisStream {
+            return None;
+        }
+        let (name, policy) = self.winner(topology, stream)?;
+        let has_limits = stream.stream_limits(Some(&*policy)) != RetentionArguments::default();
+        (has_limits && !policy.reaches(stream.kind())).then_some(name)
+    }
+
+    fn winner(&self, topology: &Topology, queue: &Queue) -> Option<(Arc<str>, Arc<Policy>)> {
         self.find(topology, &queue.vhost, &queue.name, |policy| policy.takes(&queue.spec))
+    }
+
+    fn warn_if_spared(&self, topology: &Topology, stream: &Queue) {
+        let Some(policy) = self.sparing(topology, stream) else { return };
+        let mut warned = self.warned.lock();
+        if warned.len() < WARNINGS_MAX && warned.insert(stream.partition_group) {
+            tracing::warn!(stream = stream.name, %policy, "{SPARED_BY_POLICY}");
+        }
     }
 
     /// The policy of an exchange, with its name.
@@ -69,7 +104,7 @@ impl Policies {
         let policies_of =
             |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
         let policies = policies_of(vhost)?;
-        let mut cache = self.0.lock();
+        let mut cache = self.by_vhost.lock();
         let known = cache.get(vhost).cloned().unwrap_or_default();
         if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
             return Some(known);

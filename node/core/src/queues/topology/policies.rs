@@ -1,5 +1,6 @@
 //! Policies as operators read and write them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
@@ -49,6 +50,12 @@ pub struct PolicyReport {
     /// set again. Above 0 only for a policy that was set below level 3 of `storage.version`.
     #[serde(default)]
     pub queues_changed_if_set_again: usize,
+    /// The names of the queues and streams that the policy applies to, by their kind, such as `redis_stream`.
+    #[serde(default)]
+    pub reaches: BTreeMap<String, Vec<String>>,
+    /// The Redis streams for which the policy wins, and which get no limit since it applies only to `queues`.
+    #[serde(default)]
+    pub spared_redis_streams: Vec<String>,
 }
 
 fn all() -> String {
@@ -81,7 +88,17 @@ impl Queues {
         let image = self.image();
         let mut reports = Vec::new();
         for (vhost, known) in image.topology.vhosts.iter().filter(|(_, known)| !known.policies.is_empty()) {
-            let used: Vec<_> = known.queues.values().filter_map(|queue| self.rules(queue).policy).collect();
+            let mut reached: BTreeMap<Arc<str>, BTreeMap<String, Vec<String>>> = BTreeMap::new();
+            let mut spared: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
+            for queue in known.queues.values() {
+                if let Some((name, _)) = self.policies.of_queue(&image.topology, queue) {
+                    let by_kind = reached.entry(name).or_default();
+                    by_kind.entry(queue.kind().key().to_owned()).or_default().push(queue.name.clone());
+                } else if let Some(name) = self.policies.sparing(&image.topology, queue) {
+                    spared.entry(name).or_default().push(queue.name.clone());
+                }
+            }
+
             for (name, policy) in &known.policies {
                 let declaration = PolicyDeclaration {
                     vhost: vhost.to_string(),
@@ -91,12 +108,14 @@ impl Queues {
                     priority: policy.priority,
                     definition: definition(policy),
                 };
-                let queues = used.iter().filter(|(used, _)| used == name).count();
+                let reaches = reached.remove(name).unwrap_or_default();
                 let changed = known.queues.values().filter(|queue| self.changes_if_set_again(&image, policy, queue));
                 reports.push(PolicyReport {
                     policy: declaration,
-                    queues,
+                    queues: reaches.values().map(Vec::len).sum(),
                     queues_changed_if_set_again: changed.count(),
+                    reaches,
+                    spared_redis_streams: spared.remove(name).unwrap_or_default(),
                 });
             }
         }
