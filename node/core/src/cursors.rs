@@ -13,6 +13,7 @@ mod reader;
 mod serve;
 mod stream;
 mod types;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -50,6 +51,7 @@ pub use queue::view::QueueConsumer;
 pub use reader::{HeaderFilter, ReaderSpec, ReaderStart};
 pub use stream::{NamedCursor, StreamHandle};
 pub use types::*;
+pub use usage::{BlockedRead, GroupConsumer};
 
 /// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
 const STRAY: Duration = Duration::from_secs(10);
@@ -92,6 +94,7 @@ struct Inner {
     keys_known: Arc<AtomicUsize>,
     keys_exempt: Arc<AtomicUsize>,
     lines: named::gateway::lines::Lines,
+    blocked: usage::BlockedReads,
     /// The places for the takes that are being given back.
     giving_back: Semaphore,
     offers: watch::Sender<Offers>,
@@ -120,6 +123,7 @@ impl Cursors {
             keys_exempt: Arc::default(),
             times: Mutex::default(),
             lines: named::gateway::lines::Lines::default(),
+            blocked: usage::BlockedReads::default(),
             giving_back: Semaphore::new(named::gateway::handover::GIVEN_BACK_MAX),
             offers: watch::Sender::default(),
             work,

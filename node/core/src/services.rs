@@ -128,6 +128,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
 
         Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),
+        Question::ActiveConsumers(log) => Answered::ActiveConsumers(queues.cursors().active_consumers_here(log)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
         Question::HotKey(queue) => Answered::HotKey(Report(queues.cursors().hot_key_here(queue).await?)),
         Question::ReachedBounds => {

@@ -10,8 +10,8 @@ use wire::amqp::{Table, Value};
 
 use crate::amqp::frames::{Frames, listening, rules, short};
 use crate::support::free_address;
-use crate::support::node::{Node, start_with_extras};
-use crate::unsent::redis::run;
+use crate::support::node::{Node, start_with_extras, until};
+use crate::unsent::redis::{run, send};
 
 async fn start() -> Node {
     let mut extras = Extras::default();
@@ -114,4 +114,51 @@ async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
     set("streams", "streams", 3, 100_000).await;
     assert_ne!(retention("jobs"), unlimited[0]);
     assert!(rooms.queues.policy_reports()[0].spared_redis_streams.is_empty());
+}
+
+async fn await_consumers(node: &Node, name: &str, count: u64) {
+    until("the count of consumers", || async {
+        let reports = node.rooms().queues.queue_reports().await;
+        let stats = reports.into_iter().find(|report| report.name == name)?.stats?;
+        (stats.counts.consumers == count).then_some(())
+    })
+    .await;
+}
+
+fn delete_if_unused(name: &str) -> queue::Delete {
+    queue::Delete { queue: short(name), if_unused: true, ..Default::default() }
+}
+
+async fn assert_in_use(node: &Node, name: &str, consumers: u64) {
+    await_consumers(node, name, consumers).await;
+    let mut client = Frames::channel(node).await;
+    client.send(1, delete_if_unused(name)).await;
+    assert!(client.channel_closed(406).await.contains("in use"), "{name}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_is_in_use_while_a_consumer_of_any_protocol_holds_or_waits() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    add_orders(&node);
+    assert_in_use(&node, "orders", 1).await;
+
+    client.declare("mail", Table::default()).await;
+    run(&node, "XADD mail * to ann;XGROUP CREATE mail audit 0;XREADGROUP GROUP audit ann STREAMS mail >");
+    assert_in_use(&node, "mail", 1).await;
+    assert_eq!(client.declare("mail", Table::default()).await.consumer_count, 0, "nobody takes the queue's messages");
+
+    run(&node, "XADD jobs 1-1 task pay;XGROUP CREATE jobs crew 0;XREADGROUP GROUP crew ann STREAMS jobs >");
+    assert_in_use(&node, "jobs", 1).await;
+    let worker = send(&node, "XREADGROUP GROUP crew ann BLOCK 0 STREAMS jobs >");
+    let reader = send(&node, "XREAD BLOCK 0 STREAMS jobs $");
+    assert_in_use(&node, "jobs", 2).await;
+    run(&node, "XACK jobs crew 1-1");
+    assert_in_use(&node, "jobs", 2).await;
+    drop(reader);
+    assert_in_use(&node, "jobs", 1).await;
+
+    drop(worker);
+    await_consumers(&node, "jobs", 0).await;
+    assert_eq!(client.ask(1, delete_if_unused("jobs")).await, queue::DeleteOk { message_count: 1 }.into());
 }

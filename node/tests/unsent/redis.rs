@@ -12,7 +12,7 @@ use crate::support::node::{Node, start_with_doors, until};
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends commands, separated by `;`, on a new connection.
-fn send(node: &Node, commands: &str) -> TcpStream {
+pub fn send(node: &Node, commands: &str) -> TcpStream {
     let mut socket = TcpStream::connect(node.running.redis_address().unwrap()).unwrap();
     socket.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     for command in commands.split(';') {

@@ -11,7 +11,8 @@ use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::cursors::{
-    CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound, Selection,
+    ActiveConsumer, CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound,
+    Selection,
 };
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
@@ -52,6 +53,7 @@ fn questions() {
             CursorMessages: Question::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
             HotKey: Question::HotKey(GROUP);
             ReachedBounds: Question::ReachedBounds;
+            ActiveConsumers: Question::ActiveConsumers(Some(GROUP));
         });
     });
 }
@@ -87,6 +89,7 @@ fn answers() {
             CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
             HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
             ReachedBounds: Answered::ReachedBounds(Report(reached_bounds()));
+            ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
         });
     });
 }

@@ -33,7 +33,7 @@ impl Monitor {
             let (nodes, mut groups, all_stats, routes, reached) = tokio::join!(
                 self.cluster.nodes_with_state(),
                 self.groups.gather_groups(),
-                self.queues.cursors().all_queue_stats(),
+                self.queues.cursors().stats_of_leaders(),
                 self.queues.dead_letter_routes(),
                 self.queues.cursors().reached_bounds(),
             );

@@ -14,6 +14,14 @@ pub struct Selection {
     pub name: Option<String>,
 }
 
+/// A consumer that waits for the messages of a log or holds some, or a cursor with leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ActiveConsumer {
+    pub log: GroupId,
+    /// The same on every node.
+    pub id: u128,
+}
+
 /// A log whose leader has a majority. It is reported without cursors too, so that none is missed in silence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LedLog {

@@ -10,7 +10,7 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
-use super::cursors::{CursorMessage, LedLog, ReachedBound, Selection};
+use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
@@ -92,6 +92,8 @@ pub enum Question {
     HotKey(GroupId),
     /// The queues and named cursors that the receiver leads, and whose work a bound stops.
     ReachedBounds,
+    /// The receiver's blocked reads, and the consumers of the named cursors that it leads: of all logs, or of one.
+    ActiveConsumers(Option<GroupId>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -133,6 +135,7 @@ pub enum Answered {
     CursorMessages(Report<Option<Vec<CursorMessage>>>),
     HotKey(Report<Option<tools::HotKey>>),
     ReachedBounds(Report<Vec<ReachedBound>>),
+    ActiveConsumers(Vec<ActiveConsumer>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -336,7 +339,7 @@ impl Question {
             Self::CommittedTopics(_) | Self::HistoryBytes(_) | Self::Trim(..) | Self::HotKey(_) => NAMED,
             Self::Digests | Self::LastIndex(_) | Self::Publishers | Self::Security => NAMED,
             Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
-            Self::ReachedBounds => V18,
+            Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -8,7 +8,7 @@ use model::coordinator::{Code, Offset};
 use model::named::Named;
 use model::{GroupId, NodeId, TopicId};
 
-use super::cursors::{CursorMessage, LedLog, ReachedBound, Selection};
+use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
@@ -178,6 +178,10 @@ requests! {
     Channels { queue: Option<GroupId> } -> questions::Channels, Reads within 2_000 ms {
         Question::Channels(queue);
         Answered::Channels(channels) => channels
+    }
+    ActiveConsumers { log: Option<GroupId> } -> Vec<ActiveConsumer>, Reads within 2_000 ms {
+        Question::ActiveConsumers(log);
+        Answered::ActiveConsumers(active) => active
     }
     Cursor { queue: GroupId, from: i64, count: usize } -> QueueCursorView, Reads within 3_000 ms {
         Question::Tools(tools::Request::Cursor { queue, from, count });

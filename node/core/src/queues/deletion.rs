@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
 use crate::access::{Configure, Permit};
+use crate::cursors::{StreamError, StreamHandle};
 
 /// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);
@@ -16,7 +17,7 @@ const LETTERS_CHECK: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeleteIf {
-    /// The queue has no consumer.
+    /// The queue has no consumer of any protocol.
     pub unused: bool,
     /// The queue has no messages but those that consumers hold.
     pub empty: bool,
@@ -44,9 +45,7 @@ impl Queues {
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
         let counts = self.counts_after_letters(queue).await?;
-        if conditions.unused
-            && (counts.consumers > 0 || !self.cursors().readers(Some(queue.partition_group)).await.is_empty())
-        {
+        if conditions.unused && (counts.consumers > 0 || self.has_other_consumers(queue).await?) {
             return Err(NotDeleted::InUse(Arc::clone(queue)));
         }
         if conditions.empty && counts.ready + counts.delayed + counts.dead_pending > 0 {
@@ -78,6 +77,14 @@ impl Queues {
             let _deleted_anyway = self.counts_after_letters(queue).await;
         }
         self.delete_this_queue(&Permit::node(queue.clone())).await
+    }
+
+    async fn has_other_consumers(&self, queue: &Arc<Queue>) -> Result<bool, ConsumeError> {
+        let log = StreamHandle::of_queue(queue.clone());
+        Box::pin(self.cursors().has_other_consumers(log)).await.map_err(|error| match error {
+            StreamError::Deleted => ConsumeError::NotFound,
+            other => ConsumeError::Unavailable(other.to_string()),
+        })
     }
 
     /// Counts the messages once the queue's dead letters have left, or have stopped getting fewer.

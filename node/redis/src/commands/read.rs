@@ -9,8 +9,8 @@ use futures::{FutureExt, StreamExt};
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{
-    ClaimRequest, ClaimTarget, Handover, NamedCursor, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle,
-    TakeRequest,
+    BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, NamedCursor, RangeBound, ReadRange, ReadWatermark,
+    StreamEntry, StreamHandle, TakeRequest,
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::resp::{Reply, Verb, shown};
@@ -124,6 +124,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
     reader.check(&keys).await?;
 
     let mut blocked = None;
+    let mut counted = None;
     loop {
         let changes = client.access().changes();
         let all = match reader.look_at_all(&mut sources).await {
@@ -151,6 +152,8 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         reader.is_first = false;
         client.output.release();
         blocked.get_or_insert_with(|| client.shared.stats.block());
+        // A key may have been created since the last wait.
+        drop(counted.replace(note_blocked(client, &keys, options.member)));
         tokio::select! {
             biased;
             _ = client.has_left.wait() => return Err(Failure::End(End::Closed)),
@@ -163,6 +166,13 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         drop(waits);
         client.shared.running.ended(&keys).await;
     }
+}
+
+/// Counts the client among the consumers of those keys that exist.
+fn note_blocked<'a>(client: &'a Client, keys: &[&str], member: Option<Member<'_>>) -> BlockedRead<'a> {
+    let streams = keys.iter().filter_map(|key| client.queues().stream(key).ok().flatten());
+    let logs: Vec<_> = streams.map(|stream| stream.group()).collect();
+    client.cursors().note_blocked(&logs, member.map(|Member { group, consumer }| GroupConsumer { group, consumer }))
 }
 
 async fn send(client: &Client, news: Vec<(&str, Found<'_>)>) -> Result<Reply> {

@@ -16,27 +16,32 @@ use crate::peer::questions::Channels;
 use crate::peer::requests;
 
 impl Cursors {
-    /// All queues of the cluster whose leader answers.
+    /// All queues of the cluster whose leader answers, with their consumers of every kind.
     pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
-        let (led, readers) = tokio::join!(self.ask_all(requests::Queues { only: None }), self.readers(None));
-        let mut all: BTreeMap<GroupId, QueueStats> = led.into_iter().flatten().collect();
-        for stream in readers {
-            all.entry(stream).and_modify(|stats| stats.counts.consumers += 1);
+        let (mut all, others) = tokio::join!(self.stats_of_leaders(), self.other_consumers(None));
+        for log in others {
+            all.entry(log).and_modify(|stats| stats.counts.consumers += 1);
         }
         all
     }
 
-    /// One queue, if its leader answers.
+    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages.
+    pub(crate) async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
+        self.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
+    }
+
+    /// One queue with its consumers of every kind, if its leader answers.
     pub async fn queue_stats(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
-        let mut led = self.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?;
-        let (_, mut stats) = led.pop()?;
-        stats.counts.consumers += self.readers(Some(group)).await.len() as u64;
+        let asked = self.ask_leader(group, requests::Queues { only: Some(group) });
+        let (led, others) = tokio::join!(asked, Box::pin(self.other_consumers(Some(group))));
+        let (_, mut stats) = led.ok()?.pop()?;
+        stats.counts.consumers += others.len() as u64;
         Some(stats)
     }
 
     /// The stream of each reader, of all streams or only of that in group `of`. Only gateways know their readers.
-    pub(crate) async fn readers(&self, of: Option<GroupId>) -> Vec<GroupId> {
+    pub(in crate::cursors) async fn readers(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let streams = self.image().settings.sections.streams.clone();
         let is_wanted = |group: &GroupId| streams.contains_key(&group.0) && of.is_none_or(|of| of == *group);
         if of.map_or(streams.is_empty(), |of| !is_wanted(&of)) {
