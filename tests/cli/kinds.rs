@@ -1,12 +1,14 @@
 //! What the commands say about the kinds of log that they reach.
 
+use harness::nats::Nats;
 use harness::{Options, redis};
+use serde_json::json;
 
 use crate::shell::Shell;
 
 /// One node with the Redis stream `jobs` and the queue `mail`.
 fn start() -> Shell {
-    let sh = Shell::with(Options { nodes: 1, redis: true, ..Options::default() });
+    let sh = Shell::with(Options { nodes: 1, redis: true, nats: true, ..Options::default() });
     redis::run(sh.cluster.redis().parse().expect("an address"), "XGROUP CREATE jobs crew 0 MKSTREAM");
     sh.out("flotilla queue declare mail");
     sh
@@ -21,5 +23,21 @@ fn a_policy_names_what_it_reaches_and_what_it_spares() {
     for line in ["policy set cap . max-length-bytes=1MB --apply-to queues", "policy ls"] {
         sh.says(&format!("flotilla {line}"), "policy cap does not bound 1 Redis stream: jobs");
     }
+    sh.cluster.stop();
+}
+
+#[test]
+fn an_operator_deletes_every_kind_and_is_told_which() {
+    let sh = start();
+    let mut nats = Nats::anonymous(sh.cluster.nats().parse().expect("an address")).expect("a connection");
+    nats.ask("STREAM.CREATE.KV_limits", &json!({"subjects": ["$KV.limits.>"], "max_msgs_per_subject": 1}));
+    nats.ask(
+        "CONSUMER.CREATE.KV_limits.watch",
+        &json!({"config": {"durable_name": "watch", "ack_policy": "explicit"}}),
+    );
+
+    let errors = |line: &str| sh.out(&format!("flotilla {line} 2>&1 >/dev/null"));
+    assert_eq!(errors("cursor rm KV_limits watch"), "watch is a JetStream consumer\n");
+    assert_eq!(errors("cursor rm jobs crew"), "");
     sh.cluster.stop();
 }

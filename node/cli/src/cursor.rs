@@ -148,6 +148,12 @@ impl At<'_> {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
+    if let Verb::Set { which, .. } | Verb::Seek { which, .. } | Verb::Redrive { which, .. } | Verb::Rm { which, .. } =
+        &options.verb
+    {
+        note_kind(at, which).await;
+    }
+
     match options.verb {
         Verb::Ls { stream } => return ls(at, stream).await,
         Verb::Describe(which) => print(at.format, &get(at.address, &at.path(&which, "")).await?.json()?, described)?,
@@ -176,6 +182,14 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rm { which, dry_run } => rm(at, &which, dry_run).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// An operator may change a JetStream consumer, which Redis' clients may not, and should know that it is one.
+async fn note_kind(at: At<'_>, which: &Which) {
+    let detail = get(at.address, &at.path(which, "")).await.and_then(|response| response.json::<NamedCursorDetail>());
+    if detail.is_ok_and(|detail| detail.is_jetstream_consumer) {
+        note(format!("{} is a JetStream consumer", which.name));
+    }
 }
 
 fn position(whence: Whence) -> anyhow::Result<SeekTo> {

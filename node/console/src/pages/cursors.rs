@@ -57,7 +57,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let NamedCursorDetail { cursor, consumers } = request.rooms.queues.cursors().cursor_detail(&named).await?;
+    let NamedCursorDetail { cursor, consumers, .. } = request.rooms.queues.cursors().cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
     let peeked = match request.rooms.access.authorize_quietly(&request.caller, Read, named.into_inner()) {
         Some(readable) => Some(request.rooms.queues.cursors().peek_cursor(&readable, from, MESSAGES + 1).await),
