@@ -7,7 +7,7 @@ mod operate;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use model::controller::topology::DEFAULT_VHOST;
+use model::controller::topology::{DEFAULT_VHOST, LogKind};
 use node_core::queues::{
     ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueKind, QueueReport, QueueStats, QueueTraffic,
     STREAM_IN_NAME_ONLY, Values,
@@ -161,8 +161,19 @@ async fn remove(at: At<'_>, kind: &str, name: &str, if_unused: bool) -> anyhow::
     print(at.format, &json!({ "name": name, "result": "deleted" }), |_| format!("deleted {name}\n"))
 }
 
+/// Names the kind of a deleted log, where the command's own name does not.
+pub(super) fn note_kind(name: &str, kind: Option<LogKind>) {
+    if let Some(kind) = kind {
+        note(format!("{name} was a {kind}"));
+    }
+}
+
 /// Says how many messages went with deleted queues, by their reports from before. `None` if they could not be listed.
 pub(super) fn note_dropped(queues: Option<&[QueueReport]>) {
+    for queue in queues.unwrap_or_default() {
+        note_kind(&queue.name, queue.known_kind().filter(|kind| *kind != LogKind::Queue));
+    }
+
     let waiting = |stats: QueueStats| stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
     let total: Option<u64> = queues.and_then(|queues| queues.iter().map(|queue| queue.stats.map(waiting)).sum());
     match total {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::try_join_all;
+use model::controller::topology::LogKind;
 use node_core::config::units::SeekTo;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -164,8 +165,10 @@ fn done(format: Format, what: &str, name: &str) -> anyhow::Result<()> {
 
 async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<()> {
     let offsets = timeout(COUNT_WITHIN, count_offsets(client, name)).await;
+    let kind = client.kinds(&[name]).await.unwrap_or_default().remove(name);
     client.delete_topic(name).await?;
     done(format, "removed", name)?;
+    super::queue::note_kind(name, kind.filter(|kind| *kind != LogKind::Topic));
 
     match offsets {
         Ok(Ok(0)) => note("dropped 0 records"),
