@@ -37,6 +37,7 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     sh.awaits("flotilla group ls", " 20+? ");
     sh.awaits("flotilla group describe g 2>&1", "warning: no leader answers for 1 partition");
     sh.awaits("flotilla connection ls 2>&1", "warning: node 3 does not answer");
+    sh.awaits("flotilla connection close 127.0.0.1:1 2>&1 || true", "there is no connection 127.0.0.1:1");
     shows(admin, "/v1/groups/g", "\"lag_partial\":true");
     shows(admin, "/console/groups", ">20+?<");
     shows(admin, "/console/topics", "lag 20+?");

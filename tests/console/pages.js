@@ -201,11 +201,13 @@ run({
     await becomes(() => rows("Channels"), [["shop amqplib", "1", "5", "5", "1", "0", "confirms"]]);
     await becomes(async () => (await rows("Consumers")).map((row) => row.slice(0, 2)), [["mailer", "emails"]]);
     await click("Connections");
+    await eventually(async () => assert((await rows()).some(([, protocol]) => protocol === "kafka")));
+    await open("connections?q=amqp");
     await click("node 1");
     await sees(nodes[0].amqp, card("In the cluster"));
     await sees("open files", card("Machine"));
-    await open("connections?node=2");
-    await sees("No AMQP connections found");
+    await open("connections?node=2&q=amqp");
+    await sees("No connections found");
     await v1("policies", { name: "short", pattern: "^blobs$", definition: { "message-ttl": 86_400_000 } });
     await open("policies");
     await becomes(async () => (await rows())[0].slice(0, 6), ["short", "^blobs$", "message-ttl=1d", "all", "0", "1"]);

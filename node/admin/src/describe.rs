@@ -2,11 +2,10 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::cluster::{ConnectionReport, GroupReport, NodeReport, PartitionReport};
+use node_core::cluster::{GroupReport, NodeReport, PartitionReport};
 use node_core::rooms::Rooms;
 
 use super::views;
-use crate::gathered::GatheredJson;
 
 /// The cluster in one object
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "The cluster as this node sees it", body = views::Cluster)))]
@@ -36,11 +35,4 @@ pub async fn rafts(State(rooms): State<Rooms>) -> Json<Vec<GroupReport>> {
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "The topics, sorted by name", body = Vec<views::TopicView>)))]
 pub async fn topics(State(rooms): State<Rooms>) -> Json<Vec<views::TopicView>> {
     Json(views::topics(&rooms))
-}
-
-/// The AMQP connections of all nodes
-#[utoipa::path(get, path = "/v1/connections", tag = "nodes", responses((status = 200, description = "The connections, sorted by name", body = Vec<ConnectionReport>,
-    headers(("flotilla-incomplete" = String, description = "Present if a node does not answer, and names it")))))]
-pub async fn connections(State(rooms): State<Rooms>) -> GatheredJson<ConnectionReport> {
-    GatheredJson(rooms.cluster.gather_connections().await)
 }

@@ -7,6 +7,7 @@ mod acls;
 mod backups;
 mod budget;
 mod configs;
+mod connections;
 mod describe;
 mod foreign;
 mod gathered;

@@ -12,6 +12,7 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::connections;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
@@ -89,7 +90,7 @@ fn viewing() -> Group {
         .routes(routes!(monitor::history))
         .routes(routes!(describe::cluster))
         .routes(routes!(describe::nodes))
-        .routes(routes!(describe::connections))
+        .routes(routes!(connections::connections))
         .routes(routes!(describe::partitions))
         .routes(routes!(describe::rafts))
         .routes(routes!(describe::topics))
@@ -165,6 +166,7 @@ fn operating() -> Group {
         .routes(routes!(topology::unbind))
         .routes(routes!(leaders::transfer_controller))
         .routes(routes!(leaders::transfer))
+        .routes(routes!(connections::close_connection))
         .routes(routes!(nodes::remove))
         .routes(routes!(nodes::drain))
         .routes(routes!(nodes::undrain))

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use model::controller::security::Resource;
 use node_core::access::{Caller, Read};
-use node_core::cluster::{ClientInfo, RegisteredConnection};
+use node_core::cluster::RegisteredConnection;
 use node_core::seams::{Stop, Stream};
 use tokio::io::{AsyncRead, ReadHalf};
 use tokio::sync::mpsc;
@@ -41,9 +41,8 @@ const DEADLINE_CHECK: Duration = Duration::from_secs(10);
 const COMMANDS: usize = 64;
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused after login.
-pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
-    let local = stream.local_addr();
     stream.keep_alive();
     let (stream, caller) = match Box::pin(open(stream, &shared)).await {
         Ok(opened) => opened,
@@ -55,7 +54,7 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
     let output = Arc::new(Output::default());
     let (end, has_heard) = {
         let mut write = Box::pin(output.write_all(&mut writer));
-        let live = Box::pin(live(&mut input, &output, &shared, &caller, local, &stop, has_place));
+        let live = Box::pin(live(&mut input, &output, &shared, &caller, registered, &stop, has_place));
         tokio::select! {
             biased;
             end = live => {
@@ -105,7 +104,7 @@ async fn live(
     output: &Arc<Output>,
     shared: &Arc<Shared>,
     caller: &Caller,
-    local: SocketAddr,
+    registered: RegisteredConnection,
     stop: &Stop,
     has_place: bool,
 ) -> End {
@@ -121,11 +120,11 @@ async fn live(
     let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client } = agreed;
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
-    let user = caller.principal.name().to_owned();
-    let connected = ClientInfo { peer: caller.address, local, user, vhost: vhost.clone(), client };
+    registered.set_properties(client);
+    registered.note_login(&caller, &vhost);
     let connection = Connection {
         session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, full_notified)),
-        registered: shared.rooms.cluster.register_connection(connected),
+        registered,
         input,
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),

@@ -97,10 +97,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
         self.output.put_method(0, connection::OpenOk {});
-        let mut client = self_description(&start_ok.client_properties);
-        if caller.is_encrypted() {
-            client.insert("tls".to_owned(), "yes".to_owned());
-        }
+        let client = self_description(&start_ok.client_properties);
         Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client })
     }
 

@@ -74,8 +74,8 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
     let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
-    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
-    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
+    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     tokio::select! {
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
         () = watch_disks(&shared.rooms, low) => {}

@@ -1,12 +1,15 @@
-//! `flotilla connection ls`: the AMQP clients of all nodes.
+//! `flotilla connection ls|close`: the clients of all nodes and protocols.
 
 use std::process::ExitCode;
 
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use node_core::cluster::ConnectionReport;
+use node_core::cluster::{ClientReport, NodeReport};
+use node_core::seams::formats::V18;
+use serde_json::{Value, json};
 
-use super::output::{print, time, warn};
-use super::{Admin, Output, get, terminal};
+use super::output::{Format, bytes, known, print, time, warn};
+use super::{Admin, Output, delete, get, segment, terminal};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -20,36 +23,86 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List the AMQP connections of all nodes
-    #[command(after_help = "Examples:\n  flotilla connection ls")]
-    Ls,
+    /// List the connections of all nodes and protocols, with user, name and traffic
+    #[command(after_help = "Examples:\n  flotilla connection ls\n  flotilla connection ls --all -o json")]
+    Ls {
+        /// List all protocols in JSON too, which otherwise has only AMQP's connections
+        #[arg(long)]
+        all: bool,
+    },
+    /// Close a connection; its client may connect again
+    #[command(after_help = "Examples:\n  flotilla connection close 10.0.0.7:51234")]
+    Close {
+        /// The client's address as `ls` shows it under FROM, or the connection's name in JSON
+        connection: String,
+    },
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let Verb::Ls = options.verb;
-    let response = get(&options.admin.admin, "/v1/connections").await?;
-    let connections: Vec<ConnectionReport> = response.json()?;
-    print(options.output.output, &connections, |connections| {
-        let rows: Vec<_> = connections.iter().map(row).collect();
-        terminal::table(["FROM", "NODE", "USER", "VHOST", "CHANNELS", "SINCE", "CLIENT"], &rows, &["SINCE"])
-    })?;
-
-    // A node that is down has no connections, so the list is most likely right, and the command succeeds.
-    if let Some(lacks) = response.lacks {
-        warn(lacks);
+    let address = &options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Ls { all } => print(format, &list(address, all || format == Format::Table).await?, |all| table(all))?,
+        Verb::Close { connection } => close(address, &connection, format).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(connection: &ConnectionReport) -> [String; 7] {
-    let client = connection.client.get("connection_name").or(connection.client.get("product"));
+/// Warns of what the list lacks. A node that is down has no connections, so that is no failure.
+async fn list(address: &str, all: bool) -> anyhow::Result<Vec<ClientReport>> {
+    let response = get(address, &format!("/v1/connections?all={all}")).await?;
+    let clients: Vec<ClientReport> = response.json()?;
+    if let Some(lacks) = response.lacks {
+        warn(lacks);
+    } else if all && clients.iter().all(|client| client.traffic.is_none()) {
+        // An older node ignores the option, and does not say so.
+        let nodes: Vec<NodeReport> = get(address, "/v1/nodes").await?.json()?;
+        if nodes.iter().filter_map(|node| node.formats).any(|formats| formats.newest < V18) {
+            warn("the node that answers runs an older version, and lists only AMQP clients");
+        }
+    }
+    Ok(clients)
+}
+
+async fn close(address: &str, wanted: &str, format: Format) -> anyhow::Result<()> {
+    let clients = list(address, true).await?;
+    let found = clients.iter().filter(|client| client.connection.name == wanted || from(client) == wanted);
+    let names: Vec<&str> = found.map(|client| client.connection.name.as_str()).collect();
+    let name =
+        *names.first().with_context(|| format!("there is no connection {wanted} (see `flotilla connection ls`)"))?;
+    ensure!(names.iter().all(|other| *other == name), "name one of these connections: '{}'", names.join("', '"));
+
+    delete(address, &format!("/v1/connections/{}", segment(name)), &json!({})).await?.json::<Value>()?;
+    print(format, &name, |name| format!("closed {name}\n"))
+}
+
+fn table(clients: &[ClientReport]) -> String {
+    let head =
+        ["FROM", "NODE", "PROTOCOL", "USER", "VHOST", "CHANNELS", "SINCE", "IN", "OUT", "IN/S", "OUT/S", "CLIENT"];
+    let rows: Vec<_> = clients.iter().map(row).collect();
+    terminal::table(head, &rows, &["CHANNELS", "IN", "OUT", "SINCE", "VHOST"])
+}
+
+fn row(client: &ClientReport) -> [String; 12] {
+    let ClientReport { connection, protocol, traffic } = client;
+    let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
+    let name = connection.client.get("connection_name").or(connection.client.get("product"));
     [
-        format!("{}:{}", connection.peer_host, connection.peer_port),
+        from(client),
         connection.node.to_string(),
-        connection.user.clone(),
-        connection.vhost.clone(),
-        connection.channels.to_string(),
+        protocol.clone(),
+        or_dash(&connection.user),
+        or_dash(&connection.vhost),
+        if client.is_open_amqp() { connection.channels.to_string() } else { "-".to_owned() },
         time(connection.connected_ms),
-        client.map_or_else(|| "-".to_owned(), String::clone),
+        known(traffic.map(|traffic| bytes(traffic.bytes_in))),
+        known(traffic.map(|traffic| bytes(traffic.bytes_out))),
+        known(traffic.map(|traffic| bytes(traffic.rate_in))),
+        known(traffic.map(|traffic| bytes(traffic.rate_out))),
+        or_dash(name.map_or("", String::as_str)),
     ]
+}
+
+fn from(client: &ClientReport) -> String {
+    format!("{}:{}", client.connection.peer_host, client.connection.peer_port)
 }

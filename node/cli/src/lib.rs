@@ -80,7 +80,7 @@ enum Command {
     Vhost(vhost::Options),
     /// Queue policies: ls, set, delete
     Policy(policy::Options),
-    /// AMQP connections: ls
+    /// Client connections: ls, close
     Connection(connection::Options),
     /// Consumer groups: ls, describe, reset, rebalance, remove, rm
     Group(group::Options),

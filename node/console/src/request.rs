@@ -12,7 +12,7 @@ use model::NodeId;
 use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
-use node_core::cluster::{ClusterAdmin, ConnectionReport, ListenerKind, NodeReport};
+use node_core::cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
 use node_core::config::units::Whence;
 use node_core::cursors::{CursorAddress, NamedCursor};
 use node_core::groups::ConsumerGroup;
@@ -162,9 +162,10 @@ impl Request {
         found.ok_or_else(|| Failure::missing("node", self.text("node")))
     }
 
-    pub async fn connection(&self) -> Result<ConnectionReport> {
+    pub async fn connection(&self) -> Result<ClientReport> {
         let name = self.text("connection");
-        let found = self.rooms.cluster.connections().await.into_iter().find(|connection| connection.name == name);
+        let all = self.rooms.cluster.gather_clients(ClientScope::All).await;
+        let found = all.rows.into_iter().find(|client| client.connection.name == name);
         found.ok_or_else(|| Failure::missing("connection", name))
     }
 

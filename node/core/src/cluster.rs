@@ -3,6 +3,7 @@
 mod auto_create;
 pub mod bootstrap;
 mod channels;
+mod clients;
 mod configs;
 mod connections;
 mod control;
@@ -38,11 +39,12 @@ use crate::base::Base;
 use crate::throttle::Throttle;
 
 pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+pub use crate::peer::clients::{ClientReport, ClientTraffic};
 pub use crate::peer::questions::{Channels, ConnectionReport, Member, NodeState, Quorum};
 pub use auto_create::{TokenBucket, random_topic_id};
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
-pub use connections::{ClientInfo, RegisteredConnection};
+pub use connections::{CLIENT_NAME_BYTES_MAX, ClientScope, RegisteredConnection};
 pub use digests::Difference;
 pub use features::{FeatureChange, FeatureReport};
 pub use leadership::TransferError;

@@ -1,4 +1,4 @@
-//! The accept loop of every client listener: one task per connection, within the node's limits.
+//! The accept loop of every client listener: one task per connection, within the node's limits and in its register.
 //! Owns the handling of connections over the limit (`refusals`), the memory budget and the write buffer.
 //! Invariant: after `serve` returns, no connection task is left. Knows no protocol.
 mod budget;
@@ -7,10 +7,10 @@ mod write_buffer;
 
 use std::time::Duration;
 
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, RegisteredConnection};
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
 
@@ -34,19 +34,19 @@ pub struct ClientListener {
 
 impl ClientListener {
     /// Runs `connection` for each client until `stop`, then lets the connections finish their requests.
-    pub async fn serve<F>(self, stop: Stop, connection: impl Fn(Stream) -> F)
+    pub async fn serve<F>(self, stop: Stop, connection: impl Fn(Stream, RegisteredConnection) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.serve_or_refuse(stop, connection, |_closed_at_once| None).await;
+        self.serve_or_refuse(stop, connection, |_closed_at_once, _| None).await;
     }
 
     /// Like [`Self::serve`], but `refusal` tells a client over the connection limit why it is refused.
     pub async fn serve_or_refuse<F>(
         mut self,
         stop: Stop,
-        connection: impl Fn(Stream) -> F,
-        refusal: impl Fn(Stream) -> Option<F>,
+        connection: impl Fn(Stream, RegisteredConnection) -> F,
+        refusal: impl Fn(Stream, RegisteredConnection) -> Option<F>,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -59,17 +59,19 @@ impl ClientListener {
                 () = stop.stopped() => break,
                 Some(ended) = connections.join_next() => self.note_end(ended),
                 accepted = self.listener.accept() => match accepted {
-                    Ok(stream) => match self.cluster.place_for_client() {
-                        Some(place) => drop(connections.spawn(self.admit(&stop, place, connection(stream)))),
-                        None => {
+                    Ok(mut stream) => {
+                        let (registered, closed) = self.cluster.register_connection(self.label, &mut stream);
+                        if let Some(place) = self.cluster.place_for_client() {
+                            connections.spawn(self.admit(&stop, place, closed, connection(stream, registered)));
+                        } else {
                             self.note_refusal(&refusals);
                             if let Some(place) = refusals.place()
-                                && let Some(refusal) = refusal(stream)
+                                && let Some(refusal) = refusal(stream, registered)
                             {
-                                connections.spawn(self.admit(&stop, place, refusal));
+                                connections.spawn(self.admit(&stop, place, closed, refusal));
                             }
                         }
-                    },
+                    }
                     Err(error) => {
                         tracing::warn!(%error, listener = self.label.listener, "accepting a connection failed");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -89,10 +91,12 @@ impl ClientListener {
 
     /// Serves a connection once the node is a member. Until then the node may take a closed cluster for open. It also
     /// knows no topic, and a producer that repeatedly gets "unknown topic" drops its records.
+    /// `closed` drops the connection, unless its door has taken that over.
     fn admit<F: Future<Output = ()>>(
         &self,
         stop: &Stop,
         place: OwnedSemaphorePermit,
+        closed: oneshot::Receiver<String>,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
         let access = self.cluster.access().clone();
@@ -104,7 +108,11 @@ impl ClientListener {
                 () = stop.stopped() => false,
             };
             if joined {
-                connection.await;
+                tokio::select! {
+                    biased;
+                    Ok(_why) = closed => {}
+                    () = connection => {}
+                }
             }
         }
     }

@@ -2,6 +2,7 @@
 //! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
 //! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
 pub mod channels;
+pub mod clients;
 pub mod clock;
 pub mod connector;
 pub mod cursors;

@@ -3,6 +3,7 @@
 //! Invariant: outside this file the node reads no wall clock, opens no socket and starts no thread.
 pub mod files;
 pub mod formats;
+mod meter;
 pub mod process;
 pub mod tls;
 
@@ -11,6 +12,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use tokio::sync::{SetOnce, watch};
 
 use crate::config;
 use formats::Formats;
+pub(crate) use meter::ByteMeter;
 
 /// A node's access to the outside world.
 #[derive(Clone)]
@@ -131,12 +134,18 @@ pub struct Stream {
     put_back: Bytes,
     /// How many more bytes may be read.
     read_limit: Option<usize>,
+    meter: Option<Arc<ByteMeter>>,
 }
 
 impl Stream {
     /// Wraps `io`, a connection from `local` (this side) to `peer`.
     pub fn new(io: impl Io + 'static, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new(), read_limit: None }
+        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new(), read_limit: None, meter: None }
+    }
+
+    /// Counts the bytes from here on, also those of a TLS stream that wraps this one.
+    pub(crate) fn meter(&mut self) -> Arc<ByteMeter> {
+        self.meter.get_or_insert_default().clone()
     }
 
     /// Makes the next read begin with `bytes`.
@@ -212,6 +221,12 @@ impl Stream {
 }
 
 impl Stream {
+    fn count_written(&self, written: &Poll<io::Result<usize>>) {
+        if let (Some(meter), Poll::Ready(Ok(bytes))) = (&self.meter, written) {
+            meter.written.fetch_add(*bytes as u64, Ordering::Relaxed);
+        }
+    }
+
     fn end_in_order_if_good(&mut self) {
         if self.good.take_if(|good| good.initialized()).is_some() {
             self.io.end_by_reset(false);
@@ -238,14 +253,20 @@ impl AsyncRead for Stream {
 
         let before = buf.filled().len();
         let read = Pin::new(&mut self.io).poll_read(cx, buf);
-        self.read_limit = self.read_limit.map(|limit| limit.saturating_sub(buf.filled().len() - before));
+        let bytes = buf.filled().len() - before;
+        self.read_limit = self.read_limit.map(|limit| limit.saturating_sub(bytes));
+        if let Some(meter) = &self.meter {
+            meter.read.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
         read
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf)
+        let written = Pin::new(&mut self.io).poll_write(cx, buf);
+        self.count_written(&written);
+        written
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.end_in_order_if_good();
@@ -259,7 +280,9 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
+        let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
+        self.count_written(&written);
+        written
     }
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()

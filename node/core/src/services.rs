@@ -6,6 +6,7 @@ use futures::future::{BoxFuture, FutureExt};
 use model::named::Report;
 use model::{GroupId, NodeId};
 
+use crate::cluster::ClientScope;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::peer::clock::ClockReport;
 use crate::peer::hello::Hello;
@@ -112,7 +113,13 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Connections => Answered::Connections(cluster.connections_here()),
         Question::Publishers => Answered::Publishers(cluster.publishers_here()),
         Question::Security => Answered::Security(Report(rooms.access.report_here())),
-        Question::CloseConnection { name, why } => Answered::Closed(cluster.close_connection_here(&name, &why)),
+        Question::CloseConnection { name, why } => {
+            Answered::Closed(cluster.close_connection_here(ClientScope::Amqp, &name, &why))
+        }
+        Question::Clients => Answered::Clients(Report(cluster.clients_here())),
+        Question::CloseClient { name, why } => {
+            Answered::Closed(cluster.close_connection_here(ClientScope::All, &name, &why))
+        }
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await),

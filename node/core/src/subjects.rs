@@ -86,7 +86,7 @@ impl Subjects {
     }
 
     /// A number that no other client or subscription of this process has.
-    pub fn new_id(&self) -> u64 {
+    fn new_id(&self) -> u64 {
         self.0.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 

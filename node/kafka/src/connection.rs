@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
+use node_core::cluster::RegisteredConnection;
 use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::metrics::ApiLabel;
 use node_core::seams::{Stop, Stream};
@@ -101,13 +102,25 @@ impl Pipeline {
 }
 
 /// Serves one connection until either side ends it.
-pub async fn serve(stream: Stream, shared: Arc<Shared>, client: Arc<Client>, stop: Stop) {
-    let Err(error) = converse(stream, &shared, &client, &stop).await else { return };
+pub async fn serve(
+    stream: Stream,
+    registered: RegisteredConnection,
+    shared: Arc<Shared>,
+    client: Arc<Client>,
+    stop: Stop,
+) {
+    let Err(error) = converse(stream, registered, &shared, &client, &stop).await else { return };
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
     tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
 }
 
-async fn converse(stream: Stream, shared: &Arc<Shared>, client: &Arc<Client>, stop: &Stop) -> Result<(), Error> {
+async fn converse(
+    stream: Stream,
+    registered: RegisteredConnection,
+    shared: &Arc<Shared>,
+    client: &Arc<Client>,
+    stop: &Stop,
+) -> Result<(), Error> {
     let access = &shared.rooms.access;
     let mut stopped = std::pin::pin!(async {
         stop.stopped().await;
@@ -129,7 +142,7 @@ async fn converse(stream: Stream, shared: &Arc<Shared>, client: &Arc<Client>, st
     let (reader, writer) = tokio::io::split(stream);
     let (jobs, queue) = mpsc::channel(READ_AHEAD);
     let reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
-    let login = Login::new(shared.clone(), client.clone(), caller);
+    let login = Login::new(shared.clone(), client.clone(), registered, caller);
     let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), login));
     let mut write = Box::pin(write_responses(writer, queue, shared.clone(), client.clone()));
     let revoked = access.revoked(|| client.served.lock().as_ref().map_or(Ok(()), |caller| access.admits(caller)));

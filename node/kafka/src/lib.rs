@@ -71,9 +71,9 @@ pub fn door(context: DoorContext) -> Task {
 pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let shared = Arc::new(Shared::new(rooms.clone(), budget));
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster };
-    let connection = |mut stream: Stream| {
+    let connection = |mut stream: Stream, registered| {
         let client = Client::new(&shared.rooms, &mut stream);
-        connection::serve(stream, shared.clone(), Arc::new(client), stop.clone())
+        connection::serve(stream, registered, shared.clone(), Arc::new(client), stop.clone())
     };
     listening.serve(stop.clone(), connection).await;
 }

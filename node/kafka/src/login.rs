@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::controller::security::Algorithm;
 use node_core::access::{Access, AccessError, Caller, InsecureClientGuard, PasswordSource, Principal, ScramExchange};
+use node_core::cluster::RegisteredConnection;
 use tokio::time::Instant;
 use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use wire::kafka::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -56,6 +57,9 @@ struct Session {
 pub(super) struct Login {
     shared: Arc<Shared>,
     client: Arc<Client>,
+    registered: RegisteredConnection,
+    /// The register has the `client.id`, from the first request that gave one.
+    is_named: bool,
     caller: Arc<Caller>,
     exchange: Option<Exchange>,
     session: Option<Session>,
@@ -68,10 +72,27 @@ pub(super) struct Login {
 }
 
 impl Login {
-    pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>, caller: Caller) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        client: Arc<Client>,
+        registered: RegisteredConnection,
+        caller: Caller,
+    ) -> Self {
         let caller = Arc::new(caller);
         let began = Instant::now();
-        Self { shared, client, caller, exchange: None, session: None, began, requests: 0, failure: None, visit: None }
+        Self {
+            shared,
+            client,
+            registered,
+            is_named: false,
+            caller,
+            exchange: None,
+            session: None,
+            began,
+            requests: 0,
+            failure: None,
+            visit: None,
+        }
     }
 
     fn access(&self) -> &Access {
@@ -113,6 +134,14 @@ impl Login {
         }
 
         let request = table::read(&self.shared, &self.client, &self.caller, frame)?;
+        if !self.is_named
+            && let Request::Served(_, call, _) = &request
+            && !call.client_id.as_str().is_empty()
+        {
+            self.registered.set_name(call.client_id.as_str());
+            self.is_named = true;
+        }
+
         if is_greeting(request.api()) {
             self.access().admits_transport(&self.caller).or_else(|_| self.admit())?;
         } else {
@@ -140,6 +169,7 @@ impl Login {
 
         if self.visit.is_none() {
             self.visit = Some(self.access().visit(&self.caller));
+            self.registered.note_login(&self.caller, "");
             *self.client.served.lock() = Some(self.caller.clone());
         }
         Ok(())
@@ -230,6 +260,7 @@ impl Login {
         let ends = Instant::now().checked_add(lifetime).filter(|_| !lifetime.is_zero());
         self.session = Some(Session { mechanism, ends });
         self.caller = Arc::new(self.caller.as_principal(principal));
+        self.registered.note_login(&self.caller, "");
         self.visit = None;
     }
 }

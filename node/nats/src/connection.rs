@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
 use model::controller::security::Resource;
 use node_core::access::Read;
+use node_core::cluster::RegisteredConnection;
 use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
 use tokio::sync::mpsc;
@@ -25,16 +26,16 @@ const MOVE_WITHIN_MS: u64 = 5_000;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused.
-pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
     stream.keep_alive();
     let logged_in = tokio::select! {
         biased;
-        logged_in = Box::pin(log_in(stream, &shared, has_place)) => logged_in,
+        logged_in = Box::pin(log_in(stream, registered.id(), &shared, has_place)) => logged_in,
         () = stop.stopped() => return,
     };
     let ended = match logged_in {
-        Ok(logged_in) => Box::pin(converse(logged_in, shared.clone(), &stop)).await,
+        Ok(logged_in) => Box::pin(converse(logged_in, &registered, shared.clone(), &stop)).await,
         Err(why) => Err(why),
     };
 
@@ -44,9 +45,17 @@ pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: b
     }
 }
 
-async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Result<(), String> {
+async fn converse(
+    logged_in: LoggedIn,
+    registered: &RegisteredConnection,
+    shared: Arc<Shared>,
+    stop: &Stop,
+) -> Result<(), String> {
     let LoggedIn { stream, session, options, greeting, told } = logged_in;
     let _visit = session.access().visit(&session.caller);
+    registered.set_name(options.name.as_str().unwrap_or_default());
+    registered.note_login(&session.caller, &session.vhost);
+    let closed = registered.closed();
     let client = Client::new(shared, session, options);
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (jobs, begun) = mpsc::unbounded_channel();
@@ -59,6 +68,8 @@ async fn converse(logged_in: LoggedIn, shared: Arc<Shared>, stop: &Stop) -> Resu
             biased;
             why = client.session.access().revoked(|| may_stay(&client)) => Err(why),
             () = client.output.cut_off() => Ok(()),
+            // No error line tells why: clients give up for good at one that they do not know.
+            _why = closed => Ok(()),
             () = stop.stopped() => {
                 tell(&client, &greeting.line(&client.shared, true));
                 Ok(())

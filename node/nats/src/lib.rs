@@ -68,8 +68,8 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         failed: AtomicU64::new(0),
     });
 
-    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
-    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
+    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     tokio::select! {
         biased;
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}

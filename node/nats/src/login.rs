@@ -31,6 +31,8 @@ pub struct Options {
     pub no_responders: bool,
     /// From 1 on the client takes further lines INFO.
     pub protocol: u8,
+    /// What the client calls itself, if that is text.
+    pub name: serde_json::Value,
     user: String,
     pass: String,
     auth_token: String,
@@ -48,6 +50,7 @@ impl Default for Options {
             headers: false,
             no_responders: false,
             protocol: 0,
+            name: serde_json::Value::Null,
             user,
             pass,
             auth_token,
@@ -67,9 +70,9 @@ pub struct LoggedIn {
 }
 
 /// The error says why the connection has ended; the client has been told if it can be.
-pub async fn log_in(mut stream: Stream, shared: &Shared, has_place: bool) -> Result<LoggedIn, String> {
+pub async fn log_in(mut stream: Stream, id: u64, shared: &Shared, has_place: bool) -> Result<LoggedIn, String> {
     let access = shared.rooms.cluster.access();
-    let greeting = Greeting { id: shared.rooms.subjects.new_id(), via: stream.local_addr(), from: stream.peer_addr() };
+    let greeting = Greeting { id, via: stream.local_addr(), from: stream.peer_addr() };
     let switches = access.switches();
     let told = greeting.line(shared, !switches.requires_login() && !switches.tls_required);
 

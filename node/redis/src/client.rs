@@ -1,13 +1,13 @@
 //! A connected client as its commands see it: who it is, which streams and groups it may use, and where replies go.
 //! Invariant: every command asks for its permits anew.
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Operation;
 use node_core::access::{Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Read};
+use node_core::cluster::RegisteredConnection;
 use node_core::cursors::{Cursors, Handover, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
 use parking_lot::Mutex;
@@ -24,11 +24,10 @@ const GONE_AFTER: Duration = Duration::from_secs(1);
 
 pub struct Client {
     pub shared: Arc<Shared>,
-    pub id: u64,
+    pub registered: RegisteredConnection,
     /// The address that the client connected to.
     pub via: SocketAddr,
     pub output: Output,
-    pub name: Mutex<Option<Bytes>>,
     /// Set when no further command will come.
     pub has_left: SetOnce<()>,
     /// Since when large requests of the client hold budget. They keep the time alive.
@@ -45,14 +44,13 @@ struct Login {
 }
 
 impl Client {
-    pub fn new(shared: Arc<Shared>, caller: Caller, via: SocketAddr) -> Self {
+    pub fn new(shared: Arc<Shared>, registered: RegisteredConnection, caller: Caller, via: SocketAddr) -> Self {
         let at_first = Arc::new(caller);
         Self {
-            id: shared.last_client.fetch_add(1, Ordering::Relaxed) + 1,
+            registered,
             output: Output::new(shared.large_replies.clone()),
             shared,
             via,
-            name: Mutex::default(),
             has_left: SetOnce::new(),
             holds_since: watch::Sender::default(),
             login: Mutex::new(Login { caller: at_first.clone(), visit: None }),
@@ -78,13 +76,19 @@ impl Client {
 
     pub fn log_in(&self, principal: Principal) {
         let caller = Arc::new(self.at_first.as_principal(principal));
-        *self.login.lock() = Login { visit: Some(self.access().visit(&caller)), caller };
+        *self.login.lock() = Login { visit: Some(self.visit(&caller)), caller };
+    }
+
+    fn visit(&self, caller: &Caller) -> InsecureClientGuard {
+        self.registered.note_login(caller, "");
+        self.access().visit(caller)
     }
 
     /// Makes the connection as it was when it began.
     pub fn reset(&self) {
         *self.login.lock() = Login { caller: self.at_first.clone(), visit: None };
-        *self.name.lock() = None;
+        self.registered.note_login(&self.at_first, "");
+        self.registered.set_name("");
         self.output.set_protocol(Protocol::Resp2);
     }
 
@@ -100,7 +104,7 @@ impl Client {
             self.access().refuse(caller, refusal);
             return Err(Failure::Refused("NOAUTH Authentication required.".to_owned()));
         }
-        visit.get_or_insert_with(|| self.access().visit(caller));
+        visit.get_or_insert_with(|| self.visit(caller));
         Ok(())
     }
 

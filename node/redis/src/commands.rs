@@ -82,8 +82,8 @@ fn run_here(client: &Client, command: &Command, mut words: Words<'_>) -> Result<
             Reply::Status("RESET")
         }
         Verb::ClientSetName => session::set_name(client, words.word()?).map(|()| Reply::OK)?,
-        Verb::ClientGetName => client.name.lock().clone().into(),
-        Verb::ClientId => client.id.into(),
+        Verb::ClientGetName => client.registered.name().map(bytes::Bytes::from).into(),
+        Verb::ClientId => client.registered.id().into(),
         Verb::ClientSetInfo | Verb::ClientNoEvict | Verb::ClientNoTouch => Reply::OK,
         Verb::Quit | Verb::ReadOnly | Verb::ReadWrite => Reply::OK,
         Verb::Exec | Verb::Discard => return Err(Failure::err(command.name.to_uppercase() + " without MULTI")),

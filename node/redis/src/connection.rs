@@ -3,6 +3,7 @@
 //! or a take that the client has given up on.
 use std::sync::Arc;
 
+use node_core::cluster::RegisteredConnection;
 use node_core::listening::{LINGER, linger};
 use node_core::seams::{Stop, Stream};
 use tokio::io::AsyncWriteExt;
@@ -19,15 +20,21 @@ use super::{LISTENER, Shared};
 const READ_AHEAD: usize = 256;
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused.
-pub async fn serve(stream: Stream, shared: Arc<Shared>, stop: Stop, has_place: bool) {
+pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
-    if let End::Failed(why) = Box::pin(open(stream, &shared, &stop, has_place)).await {
+    if let End::Failed(why) = Box::pin(open(stream, registered, &shared, &stop, has_place)).await {
         shared.metrics().connections_failed.get_or_create(&LISTENER).inc();
         tracing::debug!(%peer, why, "redis connection closed");
     }
 }
 
-async fn open(stream: Stream, shared: &Arc<Shared>, stop: &Stop, has_place: bool) -> End {
+async fn open(
+    stream: Stream,
+    registered: RegisteredConnection,
+    shared: &Arc<Shared>,
+    stop: &Stop,
+    has_place: bool,
+) -> End {
     let access = &shared.rooms.access;
     let via = stream.local_addr();
     stream.keep_alive();
@@ -55,7 +62,7 @@ async fn open(stream: Stream, shared: &Arc<Shared>, stop: &Stop, has_place: bool
         caller = caller.as_principal(user);
     }
 
-    let client = Client::new(shared.clone(), caller, via);
+    let client = Client::new(shared.clone(), registered, caller, via);
     tokio::select! {
         biased;
         refusal = access.revoked(|| client.may_stay()) => End::Failed(refusal.to_string()),

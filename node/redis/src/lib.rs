@@ -60,15 +60,14 @@ pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener
         rooms,
         config,
         budget,
-        last_client: AtomicU64::new(0),
         block_entries: AtomicU64::new(BLOCK_ENTRIES),
         stats: stats::Stats::default(),
         running: transactions::Running::default(),
         transaction_steps: Arc::new(Semaphore::new(steps)),
         large_replies: Arc::new(Semaphore::new(output::LARGE_REPLIES_MAX)),
     });
-    let connection = |stream| connection::serve(stream, shared.clone(), stop.clone(), true);
-    let refusal = |stream| Some(connection::serve(stream, shared.clone(), stop.clone(), false));
+    let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
+    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     listening.serve_or_refuse(stop.clone(), connection, refusal).await;
 }
 
@@ -77,7 +76,6 @@ pub struct Shared {
     rooms: Rooms,
     config: config::Redis,
     budget: Budget,
-    last_client: AtomicU64,
     /// A trim with `~` takes whole blocks of so many entries.
     block_entries: AtomicU64,
     stats: stats::Stats,

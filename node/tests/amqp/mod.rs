@@ -2,6 +2,7 @@
 
 mod arguments;
 mod channels;
+mod clients;
 mod cursors;
 mod definitions;
 mod differential;

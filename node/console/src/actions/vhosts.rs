@@ -134,15 +134,20 @@ fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
 
 async fn close_connection(request: &Request) -> Result<Step> {
     let cluster = request.operating()?;
-    let connection = request.connection().await?;
+    let client = request.connection().await?;
+    let connection = &client.connection;
     if !request.is_confirmed() {
         let channels = counted(connection.channels as u64, "channel");
         return Ok(Step::Warning(html! {
-            p { "Closes the connection of user " (connection.user) " with " (channels) "." }
-            p { "Its unacknowledged messages return to their queues, and its exclusive queues are deleted." }
+            @if client.is_open_amqp() {
+                p { "Closes the connection of user " (connection.user) " with " (channels) "." }
+                p { "Its unacknowledged messages return to their queues, and its exclusive queues are deleted." }
+            } @else {
+                p { "Closes the connection of this " (client.protocol) " client, which may connect again." }
+            }
         }));
     }
-    if !cluster.close_connection(&connection.name, "closed by an operator").await {
+    if !cluster.close_client(&connection.name).await {
         return Err(Failure::missing("connection", &connection.name));
     }
     Ok(Step::Done("Closed the connection.".to_owned(), url("connections", &[])))

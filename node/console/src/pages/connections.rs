@@ -1,47 +1,53 @@
-//! The AMQP connections of all nodes, with their channels and consumers.
+//! The client connections of all nodes and protocols, and AMQP's channels and consumers.
 
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use node_core::cluster::{ChannelReport, Channels, ConnectionReport};
+use node_core::cluster::{ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport};
 
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
-use crate::text::{ABSENT, count, node_url, optional, time, url};
+use crate::text::{ABSENT, bytes, count, known, node_url, optional, time, url};
 use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, numbers, queue_link};
 
 pub async fn list(request: &Request) -> Result<Page> {
     let node = request.number::<u32>("node")?;
-    let (all, blocked) =
-        tokio::join!(request.rooms.cluster.gather_connections(), request.rooms.cluster.blocked_connections());
+    let cluster = &request.rooms.cluster;
+    let (all, blocked) = tokio::join!(cluster.gather_clients(ClientScope::All), cluster.blocked_connections());
     let is_wanted = wanted(request);
-    let connections = all.rows.iter().filter(|it| is_wanted(it) && node.is_none_or(|node| node == it.node.0));
+    let matches = request.filter();
+    let clients = all.rows.iter().filter(|it| is_wanted(&it.connection) || matches(&it.protocol));
+    let clients = clients.filter(|it| node.is_none_or(|node| node == it.connection.node.0));
 
-    let heads = ["Client", "State", "User", "Virtual host", "Node", "#Channels", "Since"];
+    let heads = ["Client", "Protocol", "State", "User", "Virtual host", "Node", "#In/s", "#Out/s", "Since"];
     let mut listing = Listing::new(request, "page", heads);
-    let connections = listing.page(connections, |it| {
+    let clients = listing.page(clients, |it| {
         [
-            Key::text(&client(it)),
+            Key::text(&client(&it.connection)),
+            Key::text(&it.protocol),
             Key::text(state(it, blocked.as_ref()).1),
-            Key::text(&it.user),
-            Key::text(&it.vhost),
-            Key::number(it.node.0),
-            Key::number(it.channels),
-            Key::number(it.connected_ms),
+            Key::text(&it.connection.user),
+            Key::text(&it.connection.vhost),
+            Key::number(it.connection.node.0),
+            Key::known(it.traffic.map(|traffic| traffic.rate_in)),
+            Key::known(it.traffic.map(|traffic| traffic.rate_out)),
+            Key::number(it.connection.connected_ms),
         ]
     });
     let rows = html! {
-        @for connection in connections {
-            @let (tone, state) = state(connection, blocked.as_ref());
+        @for it in clients {
+            @let connection = &it.connection;
+            @let (tone, state) = state(it, blocked.as_ref());
             tr {
                 td { (link(connection)) }
+                td { (it.protocol) }
                 td { (badge(tone, state)) }
-                td { (connection.user) }
-                td { (connection.vhost) }
+                td { (or_absent(&connection.user)) }
+                td { (or_absent(&connection.vhost)) }
                 td.time { a href=(node_url("node", connection.node)) { "node " (connection.node) } }
-                (numbers(&[count(connection.channels)]))
+                (numbers(&[size(it, |traffic| traffic.rate_in), size(it, |traffic| traffic.rate_out)]))
                 td.time { (time(connection.connected_ms)) }
             }
         }
@@ -50,8 +56,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     let body = html! {
         (incomplete(all.lacks.as_deref()))
         (narrowed(request, "node", "Only the connections to node"))
-        div.card { (listing.table("No AMQP connections found.", rows)) }
-        p.faint { "These are AMQP clients. Kafka consumers appear in their " a href="groups" { "groups" } "." }
+        div.card { (listing.table("No connections found.", rows)) }
     };
     Ok(Page::live("connections", "Connections", html! { (filter(request)) (button("channels", "Channels")) }, body))
 }
@@ -69,30 +74,38 @@ pub async fn channels(request: &Request) -> Result<Page> {
 }
 
 pub async fn one(request: &Request) -> Result<Page> {
-    let (connection, mut channels, blocked) = tokio::join!(
+    let (found, mut channels, blocked) = tokio::join!(
         request.connection(),
         request.rooms.queues.cursors().channels(None),
         request.rooms.cluster.blocked_connections()
     );
-    let connection = connection?;
+    let found = found?;
+    let connection = &found.connection;
     channels.by_connection.retain(|(other, _)| other.name == connection.name);
 
     let details = [
-        ("state", state(&connection, blocked.as_ref()).1.to_owned()),
+        ("protocol", found.protocol.clone()),
+        ("state", state(&found, blocked.as_ref()).1.to_owned()),
         ("addresses", connection.name.clone()),
         ("node", connection.node.to_string()),
-        ("user", connection.user.clone()),
-        ("virtual host", connection.vhost.clone()),
+        ("user", or_absent(&connection.user)),
+        ("virtual host", or_absent(&connection.vhost)),
         ("since", time(connection.connected_ms)),
+        ("bytes in", size(&found, |traffic| traffic.bytes_in)),
+        ("bytes out", size(&found, |traffic| traffic.bytes_out)),
+        ("in per second", size(&found, |traffic| traffic.rate_in)),
+        ("out per second", size(&found, |traffic| traffic.rate_out)),
     ];
     let properties: Vec<_> = connection.client.clone().into_iter().collect();
     let body = html! {
         div.pair { (card("Connection", fields(&details))) (card("Client properties", fields(&properties))) }
-        (card("Channels", channel_table(request, &channels)))
-        (card("Consumers", consumer_table(request, &channels)))
+        @if found.is_open_amqp() {
+            (card("Channels", channel_table(request, &channels)))
+            (card("Consumers", consumer_table(request, &channels)))
+        }
     };
     let close = button(&url("close-connection", &[("connection", &connection.name)]), "Close");
-    Ok(Page::live("connections", &client(&connection), close, body))
+    Ok(Page::live("connections", &client(connection), close, body))
 }
 
 fn channel_table(request: &Request, all: &Channels) -> Markup {
@@ -188,11 +201,20 @@ fn link(connection: &ConnectionReport) -> Markup {
     }
 }
 
-/// Tone and word. `blocked` holds the publishers during a disk alarm.
-fn state(connection: &ConnectionReport, blocked: Option<&BTreeSet<String>>) -> (&'static str, &'static str) {
-    match blocked {
+fn or_absent(text: &str) -> String {
+    if text.is_empty() { ABSENT } else { text }.to_owned()
+}
+
+fn size(client: &ClientReport, figure: fn(ClientTraffic) -> u64) -> String {
+    known(client.traffic.map(figure).map(bytes))
+}
+
+/// Tone and word. `blocked` holds the AMQP publishers during a disk alarm.
+fn state(client: &ClientReport, blocked: Option<&BTreeSet<String>>) -> (&'static str, &'static str) {
+    match blocked.filter(|_| client.is_open_amqp()) {
+        None if client.connection.user.is_empty() => ("plain", "opening"),
         None => ("good", "running"),
-        Some(blocked) if blocked.contains(&connection.name) => ("bad", "blocked"),
+        Some(blocked) if blocked.contains(&client.connection.name) => ("bad", "blocked"),
         Some(_) => ("warn", "blocking"),
     }
 }

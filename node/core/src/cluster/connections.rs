@@ -1,75 +1,150 @@
-//! The client connections of this node: the limit across all protocols, and the list that operators see and close
-//! connections from.
-//! A connection takes a permit first, and is listed as long as its [`RegisteredConnection`] lives.
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+//! The client connections of this node: the limit across all protocols, and the register that operators see and close
+//! connections from. A connection is listed from its accept on, as long as its [`RegisteredConnection`] lives.
+//! A request never takes the register's lock: a door calls in only when a client logs in or names itself.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use model::{GroupId, NodeId};
+use model::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
 
 use super::Cluster;
-use super::ClusterAdmin;
 use super::channels::{ChannelList, ListedChannel};
-use crate::base::Gathered;
+use crate::access::Caller;
+use crate::metrics::ListenerLabel;
 use crate::peer::channels::ChannelReport;
+use crate::peer::clients::{ClientReport, ClientTraffic};
 use crate::peer::questions::ConnectionReport;
-use crate::peer::requests;
+use crate::seams::{ByteMeter, Stream};
 
 /// How often connections are checked for deleted virtual hosts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A rate covers between one and two of these.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// A longer name of a client is cut.
+pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
+/// The client property that holds its name, in every protocol.
+const NAME: &str = "connection_name";
 
 pub(super) struct Connections {
     places: Arc<Semaphore>,
     last: AtomicU64,
+    /// How many AMQP connections have finished their handshake.
+    amqp_opened: AtomicU64,
     open: Mutex<BTreeMap<u64, Open>>,
 }
 
 struct Open {
-    report: ConnectionReport,
+    report: ClientReport,
     channels: ChannelList,
     has_published: bool,
+    meter: Arc<ByteMeter>,
+    /// Rates count from the older sample to the present.
+    older: Sample,
+    newer: Sample,
     close: oneshot::Sender<String>,
 }
 
-/// A client that has logged in.
-pub struct ClientInfo {
-    pub peer: SocketAddr,
-    /// The address that the client connected to.
-    pub local: SocketAddr,
-    pub user: String,
-    pub vhost: String,
-    /// The client properties.
-    pub client: BTreeMap<String, String>,
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    bytes_in: u64,
+    bytes_out: u64,
 }
 
-/// A connection on the list.
+impl Sample {
+    fn of(meter: &ByteMeter, at: Instant) -> Self {
+        Self { at, bytes_in: meter.read.load(Ordering::Relaxed), bytes_out: meter.written.load(Ordering::Relaxed) }
+    }
+
+    fn traffic_since(self, earlier: Self) -> ClientTraffic {
+        // The first bytes of a new connection would make a huge rate.
+        let seconds = (self.at - earlier.at).as_secs_f64().max(1.0);
+        let rate = |bytes: u64| (bytes as f64 / seconds).ceil() as u64;
+        ClientTraffic {
+            bytes_in: self.bytes_in,
+            bytes_out: self.bytes_out,
+            rate_in: rate(self.bytes_in - earlier.bytes_in),
+            rate_out: rate(self.bytes_out - earlier.bytes_out),
+        }
+    }
+}
+
+impl Open {
+    fn connection(&self) -> ConnectionReport {
+        ConnectionReport { channels: self.channels.count(), ..self.report.connection.clone() }
+    }
+}
+
+/// A connection in the register.
 pub struct RegisteredConnection {
     cluster: Cluster,
     number: u64,
-    closed: oneshot::Receiver<String>,
 }
 
 impl RegisteredConnection {
+    /// Unique on this node since its start, and above 0.
+    pub fn id(&self) -> u64 {
+        self.number
+    }
+
+    /// `None` once the node has closed the connection.
+    fn with<T>(&self, work: impl FnOnce(&mut Open) -> T) -> Option<T> {
+        self.cluster.0.connections.open.lock().get_mut(&self.number).map(work)
+    }
+
+    /// Records whom the connection serves. `vhost` is empty in a protocol that has none.
+    pub fn note_login(&self, caller: &Caller, vhost: &str) {
+        self.with(|open| {
+            let connection = &mut open.report.connection;
+            connection.user = caller.principal.name().to_owned();
+            connection.vhost = vhost.to_owned();
+            if caller.is_encrypted() {
+                connection.client.insert("tls".to_owned(), "yes".to_owned());
+            }
+            if open.report.is_open_amqp() {
+                self.cluster.0.connections.amqp_opened.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+
+    /// Records the client properties of AMQP, which may hold a name.
+    pub fn set_properties(&self, properties: BTreeMap<String, String>) {
+        self.with(|open| open.report.connection.client.extend(properties));
+    }
+
+    /// The name that the client has given itself.
+    pub fn name(&self) -> Option<String> {
+        self.with(|open| open.report.connection.client.get(NAME).cloned()).flatten()
+    }
+
+    /// An empty name removes the name.
+    pub fn set_name(&self, name: &str) {
+        let name = &name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
+        self.with(|open| match name {
+            "" => open.report.connection.client.remove(NAME),
+            name => open.report.connection.client.insert(NAME.to_owned(), name.to_owned()),
+        });
+    }
+
     /// Lists a channel of the connection.
     pub fn list_channel(&self, number: u16) -> ListedChannel {
-        let mut open = self.cluster.0.connections.open.lock();
-        open.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default()
+        self.with(|open| open.channels.add(number)).unwrap_or_default()
     }
 
     /// Records the connection's first publish, from which on a disk alarm blocks it.
     pub fn note_publish(&self) {
-        if let Some(open) = self.cluster.0.connections.open.lock().get_mut(&self.number) {
-            open.has_published = true;
-        }
+        self.with(|open| open.has_published = true);
     }
 
-    /// Waits until the node closes the connection, and returns the reason. Call it once.
-    pub fn closed(&mut self) -> impl Future<Output = String> + use<> {
-        let closed = std::mem::replace(&mut self.closed, oneshot::channel().1);
+    /// Waits until the node closes the connection, and returns the reason. From this call on the door ends the
+    /// connection itself; without the call the listener drops it. Call it once.
+    pub fn closed(&self) -> impl Future<Output = String> + use<> {
+        let (close, closed) = oneshot::channel();
+        self.with(|open| open.close = close);
         async move { closed.await.unwrap_or_default() }
     }
 }
@@ -83,23 +158,16 @@ impl Drop for RegisteredConnection {
 impl Connections {
     pub(super) fn new(max: usize) -> Self {
         let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
-        Self { places, last: AtomicU64::default(), open: Mutex::default() }
-    }
-}
-
-impl ClusterAdmin {
-    /// Closes the named connection on whichever node has it. Returns whether it existed.
-    pub async fn close_connection(&self, name: &str, why: &str) -> bool {
-        let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
-        self.ask_all(request).await.contains(&true)
+        Self { places, last: AtomicU64::default(), amqp_opened: AtomicU64::default(), open: Mutex::default() }
     }
 }
 
 impl Cluster {
-    /// How many connections this node has had, and how many are open.
+    /// How many AMQP connections this node has had, and how many are open.
     pub fn connections_made(&self) -> (u64, u64) {
-        let open = self.0.connections.open.lock().len() as u64;
-        (self.0.connections.last.load(Ordering::Relaxed).max(open), open)
+        let all = self.0.connections.open.lock();
+        let open = all.values().filter(|open| open.report.is_open_amqp()).count();
+        (self.0.connections.amqp_opened.load(Ordering::Relaxed), open as u64)
     }
 
     /// A permit for one more client connection; `None` at `limits.connections_max`.
@@ -107,50 +175,71 @@ impl Cluster {
         self.0.connections.places.clone().try_acquire_owned().ok()
     }
 
-    /// Puts a connection on the list.
-    pub fn register_connection(&self, connected: ClientInfo) -> RegisteredConnection {
-        let ClientInfo { peer, local, user, vhost, client } = connected;
-        let report = ConnectionReport {
+    /// Lists a new connection, and counts its bytes. The receiver gets the reason for closing it, unless its door has
+    /// called [`RegisteredConnection::closed`].
+    pub(crate) fn register_connection(
+        &self,
+        door: ListenerLabel,
+        stream: &mut Stream,
+    ) -> (RegisteredConnection, oneshot::Receiver<String>) {
+        let peer = stream.peer_addr();
+        let local = stream.local_addr();
+        let connection = ConnectionReport {
             name: format!("{peer} -> {local}"),
             node: self.node_id(),
-            user,
-            vhost,
+            user: String::new(),
+            vhost: String::new(),
             peer_host: peer.ip().to_canonical().to_string(),
             peer_port: peer.port(),
             host: local.ip().to_canonical().to_string(),
             port: local.port(),
             connected_ms: self.clock().wall_ms(),
-            client,
+            client: BTreeMap::new(),
             channels: 0,
         };
-        let connections = &self.0.connections;
-        let number = connections.last.fetch_add(1, Ordering::Relaxed);
+        let report = ClientReport { connection, protocol: door.listener.to_owned(), traffic: None };
+
+        let meter = stream.meter();
+        let first = Sample::of(&meter, Instant::now());
         let (close, closed) = oneshot::channel();
-        connections
-            .open
-            .lock()
-            .insert(number, Open { report, channels: ChannelList::default(), has_published: false, close });
-        RegisteredConnection { cluster: self.clone(), number, closed }
+        let channels = ChannelList::default();
+        let open = Open { report, channels, has_published: false, meter, older: first, newer: first, close };
+
+        let number = self.0.connections.last.fetch_add(1, Ordering::Relaxed) + 1;
+        self.0.connections.open.lock().insert(number, open);
+        (RegisteredConnection { cluster: self.clone(), number }, closed)
     }
 
-    /// The connections of this node.
+    /// Moves the start of the rates forward. Call it about once a second.
+    pub(crate) fn sample_connections(&self) {
+        let now = Instant::now();
+        for open in self.0.connections.open.lock().values_mut() {
+            if now - open.newer.at >= SAMPLE_INTERVAL {
+                open.older = std::mem::replace(&mut open.newer, Sample::of(&open.meter, now));
+            }
+        }
+    }
+
+    /// The connections of this node, of all protocols.
+    pub(crate) fn clients_here(&self) -> Vec<ClientReport> {
+        let now = Instant::now();
+        let report = |open: &Open| ClientReport {
+            connection: open.connection(),
+            protocol: open.report.protocol.clone(),
+            traffic: Some(Sample::of(&open.meter, now).traffic_since(open.older)),
+        };
+        self.0.connections.open.lock().values().map(report).collect()
+    }
+
+    /// The AMQP connections of this node.
     pub(crate) fn connections_here(&self) -> Vec<ConnectionReport> {
         let open = self.0.connections.open.lock();
-        let report = |open: &Open| ConnectionReport { channels: open.channels.count(), ..open.report.clone() };
-        open.values().map(report).collect()
+        open.values().filter(|open| open.report.is_open_amqp()).map(Open::connection).collect()
     }
 
     pub(crate) fn publishers_here(&self) -> Vec<String> {
         let open = self.0.connections.open.lock();
-        open.values().filter(|open| open.has_published).map(|open| open.report.name.clone()).collect()
-    }
-
-    /// The names of the connections that a disk alarm blocks, because they have published; `None` without an alarm.
-    pub async fn blocked_connections(&self) -> Option<BTreeSet<String>> {
-        if self.disk_alarms().is_empty() {
-            return None;
-        }
-        Some(self.ask_all(requests::Publishers {}).await.into_iter().flatten().collect())
+        open.values().filter(|open| open.has_published).map(|open| open.report.connection.name.clone()).collect()
     }
 
     pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {
@@ -158,55 +247,61 @@ impl Cluster {
         for open in self.0.connections.open.lock().values() {
             let channels = open.channels.reports(queue);
             if !channels.is_empty() {
-                by_connection.push((open.report.clone(), channels));
+                by_connection.push((open.report.connection.clone(), channels));
             }
         }
         by_connection
     }
 
-    /// Closes the connections to deleted virtual hosts. Never returns.
+    /// Closes the AMQP connections to deleted virtual hosts. Never returns.
     pub async fn end_lost_connections(&self) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let image = self.image();
-            let is_lost = |_: &u64, open: &mut Open| image.topology.vhost(&open.report.vhost).is_none();
+            let is_lost = |_: &u64, open: &mut Open| {
+                open.report.is_open_amqp() && image.topology.vhost(&open.report.connection.vhost).is_none()
+            };
             for (_, Open { report, close, .. }) in self.0.connections.open.lock().extract_if(.., is_lost) {
-                let _gone = close.send(format!("vhost '{}' is deleted", report.vhost));
+                let _gone = close.send(format!("vhost '{}' is deleted", report.connection.vhost));
             }
         }
     }
 
-    /// The connections of all nodes that answer, by name.
-    pub async fn connections(&self) -> Vec<ConnectionReport> {
-        self.gather_connections().await.rows
+    /// Closes the named connection if this node has it, and it is within `scope`.
+    pub(crate) fn close_connection_here(&self, scope: ClientScope, name: &str, why: &str) -> bool {
+        let is_named = |_: &u64, open: &mut Open| open.report.connection.name == name && scope.has(&open.report);
+        let found = self.0.connections.open.lock().extract_if(.., is_named).next();
+        found.is_some_and(|(_, open)| open.close.send(why.to_owned()).is_ok())
     }
+}
 
-    /// Like [`Self::connections`], and names the nodes that do not answer.
-    pub async fn gather_connections(&self) -> Gathered<ConnectionReport> {
-        let by_node = self.ask_each(requests::Connections {}).await;
-        let lacks = self.lacking_clients(|node| by_node.contains_key(&node));
+/// The connections that a list or a command covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientScope {
+    /// AMQP connections past their handshake.
+    Amqp,
+    All,
+}
 
-        let mut rows: Vec<ConnectionReport> = by_node.into_values().flatten().collect();
-        rows.sort_by(|one, other| one.name.cmp(&other.name));
-        Gathered { rows, lacks }
+impl ClientScope {
+    pub(super) fn has(self, client: &ClientReport) -> bool {
+        self == Self::All || client.is_open_amqp()
     }
+}
 
-    /// Says whose clients are missing from a list, unless all nodes have answered.
-    pub fn lacking_clients(&self, has_answered: impl Fn(NodeId) -> bool) -> Option<String> {
-        let image = self.image();
-        let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();
-        match &silent[..] {
-            [] => None,
-            [node] => Some(format!("node {node} does not answer, so its clients are not listed")),
-            nodes => Some(format!("nodes {} do not answer, so their clients are not listed", nodes.join(", "))),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_counts_from_the_earlier_sample_and_over_a_second_at_least() {
+        let earlier = Sample { at: Instant::now(), bytes_in: 1_000, bytes_out: 50 };
+        for (after_ms, rate_in) in [(5_000, 100), (0, 500)] {
+            let now = Sample { at: earlier.at + Duration::from_millis(after_ms), bytes_in: 1_500, bytes_out: 50 };
+            assert_eq!(
+                now.traffic_since(earlier),
+                ClientTraffic { bytes_in: 1_500, bytes_out: 50, rate_in, rate_out: 0 }
+            );
         }
-    }
-
-    /// Closes the named connection if this node has it.
-    pub(crate) fn close_connection_here(&self, name: &str, why: &str) -> bool {
-        let mut open = self.0.connections.open.lock();
-        let number = open.iter().find(|(_, open)| open.report.name == name).map(|(number, _)| *number);
-        let Some(found) = number.and_then(|number| open.remove(&number)) else { return false };
-        found.close.send(why.to_owned()).is_ok()
     }
 }

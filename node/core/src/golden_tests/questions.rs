@@ -10,6 +10,7 @@ use raft::StateDigest;
 use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+use crate::peer::clients::{ClientReport, ClientTraffic};
 use crate::peer::cursors::{
     ActiveConsumer, CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound,
     Selection,
@@ -54,6 +55,8 @@ fn questions() {
             HotKey: Question::HotKey(GROUP);
             ReachedBounds: Question::ReachedBounds;
             ActiveConsumers: Question::ActiveConsumers(Some(GROUP));
+            Clients: Question::Clients;
+            CloseClient: Question::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
         });
     });
 }
@@ -90,6 +93,7 @@ fn answers() {
             HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
             ReachedBounds: Answered::ReachedBounds(Report(reached_bounds()));
             ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
+            Clients: Answered::Clients(Report(vec![client()]));
         });
     });
 }
@@ -213,6 +217,11 @@ fn connection() -> ConnectionReport {
         client: BTreeMap::from([("product".to_owned(), "pika".to_owned())]),
         channels: 3,
     }
+}
+
+fn client() -> ClientReport {
+    let traffic = ClientTraffic { bytes_in: 1 << 40, bytes_out: 2, rate_in: 3, rate_out: 4 };
+    ClientReport { connection: connection(), protocol: "amqp".to_owned(), traffic: Some(traffic) }
 }
 
 fn security() -> NodeSecurity {

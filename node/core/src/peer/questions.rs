@@ -10,6 +10,7 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
+use super::clients::ClientReport;
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
@@ -94,6 +95,13 @@ pub enum Question {
     ReachedBounds,
     /// The receiver's blocked reads, and the consumers of the named cursors that it leads: of all logs, or of one.
     ActiveConsumers(Option<GroupId>),
+    /// The receiver's client connections, of all protocols.
+    Clients,
+    /// Like `CloseConnection`, for any protocol; answered by `Closed`.
+    CloseClient {
+        name: String,
+        why: String,
+    },
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -136,6 +144,7 @@ pub enum Answered {
     HotKey(Report<Option<tools::HotKey>>),
     ReachedBounds(Report<Vec<ReachedBound>>),
     ActiveConsumers(Vec<ActiveConsumer>),
+    Clients(Report<Vec<ClientReport>>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -163,7 +172,7 @@ pub struct NodeState {
     pub not_ready: Option<String>,
 }
 
-/// A client's AMQP connection.
+/// A client's connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConnectionReport {
     /// The name of the connection, made of the client's and the node's address.
@@ -171,9 +180,9 @@ pub struct ConnectionReport {
     /// The node that the client is connected to.
     #[schema(value_type = u32)]
     pub node: NodeId,
-    /// The user that logged in.
+    /// The user that logged in; empty until then.
     pub user: String,
-    /// The virtual host of the connection.
+    /// The virtual host of the connection; empty in a protocol that has none.
     pub vhost: String,
     /// The client's IP address.
     pub peer_host: String,
@@ -185,9 +194,10 @@ pub struct ConnectionReport {
     pub port: u16,
     /// When the client connected, in milliseconds since 1970.
     pub connected_ms: i64,
-    /// The client's properties, such as product, version, platform and connection name; `tls` if it is encrypted.
+    /// The client's properties, such as product, version and platform; `tls` if it is encrypted. In every protocol,
+    /// `connection_name` is the name that the client has given itself.
     pub client: BTreeMap<String, String>,
-    /// The number of open channels.
+    /// The number of open AMQP channels.
     pub channels: usize,
 }
 
@@ -340,6 +350,7 @@ impl Question {
             Self::Digests | Self::LastIndex(_) | Self::Publishers | Self::Security => NAMED,
             Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
             Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
+            Self::Clients | Self::CloseClient { .. } => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

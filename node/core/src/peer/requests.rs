@@ -8,6 +8,7 @@ use model::coordinator::{Code, Offset};
 use model::named::Named;
 use model::{GroupId, NodeId, TopicId};
 
+use super::clients::ClientReport;
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
@@ -109,6 +110,14 @@ requests! {
     }
     CloseConnection { name: String, why: String } -> bool, Changes within 2_000 ms {
         Question::CloseConnection { name, why };
+        Answered::Closed(existed) => existed
+    }
+    Clients {} -> Vec<ClientReport>, Reads within 2_000 ms {
+        Question::Clients;
+        Answered::Clients(clients) => clients.0
+    }
+    CloseClient { name: String, why: String } -> bool, Changes within 2_000 ms {
+        Question::CloseClient { name, why };
         Answered::Closed(existed) => existed
     }
     History { subject: ChartTarget, span: Span } -> Series, Reads within 3_000 ms {

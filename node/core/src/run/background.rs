@@ -132,6 +132,7 @@ async fn survey(rooms: Rooms) {
 
         let began = Instant::now();
         rooms.cluster.update_in_sync();
+        rooms.cluster.sample_connections();
         rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
         rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());

@@ -1,6 +1,6 @@
 //! The commands that concern one connection: its version of the protocol, its login and its name.
-use bytes::Bytes;
 use node_core::access::{AccessError, PasswordSource};
+use node_core::cluster::CLIENT_NAME_BYTES_MAX;
 use wire::resp::{Protocol, Reply, Unknown, shown};
 
 use crate::REDIS_VERSION;
@@ -10,7 +10,6 @@ use crate::words::Words;
 
 /// The user of a password that comes without a name.
 const DEFAULT_USER: &[u8] = b"default";
-const NAME_BYTES_MAX: usize = 1_024;
 
 pub async fn hello(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let protocol = match words {
@@ -45,7 +44,7 @@ pub async fn hello(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         ("server", "redis".into()),
         ("version", REDIS_VERSION.into()),
         ("proto", Reply::Integer(protocol as i64)),
-        ("id", client.id.into()),
+        ("id", client.registered.id().into()),
         ("mode", "standalone".into()),
         ("role", "master".into()),
         ("modules", Reply::Array(Vec::new())),
@@ -73,11 +72,12 @@ async fn log_in(client: &Client, user: &[u8], password: &[u8]) -> Result<()> {
 }
 
 pub fn set_name(client: &Client, name: &[u8]) -> Result<()> {
-    if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
-        let text = format!("a client's name may have {NAME_BYTES_MAX} characters of ASCII, and no spaces or newlines");
+    if name.len() > CLIENT_NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
+        let text =
+            format!("a client's name may have {CLIENT_NAME_BYTES_MAX} characters of ASCII, and no spaces or newlines");
         return Err(Failure::err(text));
     }
-    *client.name.lock() = Some(Bytes::copy_from_slice(name)).filter(|name| !name.is_empty());
+    client.registered.set_name(&String::from_utf8_lossy(name));
     Ok(())
 }
 

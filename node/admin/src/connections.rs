@@ -1,0 +1,49 @@
+//! Lists and closes the client connections of all nodes.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use node_core::access::Caller;
+use node_core::cluster::{ClientReport, ClientScope};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::gathered::GatheredJson;
+use super::operations::Nothing;
+use super::problem::{InPath, InQuery, Problem};
+
+/// Widens the list of connections.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct Protocols {
+    /// List the connections of all protocols, also those that have yet to log in. The default is AMQP's alone.
+    all: Option<bool>,
+}
+
+/// The client connections of all nodes
+#[utoipa::path(get, path = "/v1/connections", tag = "nodes", params(Protocols),
+    responses((status = 200, description = "The connections, sorted by name", body = Vec<ClientReport>,
+        headers(("flotilla-incomplete" = String, description = "Present if the list lacks connections of a node, and names it")))))]
+pub async fn connections(
+    State(rooms): State<Rooms>,
+    InQuery(wanted): InQuery<Protocols>,
+) -> GatheredJson<ClientReport> {
+    let scope = if wanted.all == Some(true) { ClientScope::All } else { ClientScope::Amqp };
+    GatheredJson(rooms.cluster.gather_clients(scope).await)
+}
+
+/// Closes a client's connection, of any protocol and on any node
+#[utoipa::path(delete, path = "/v1/connections/{name}", tag = "nodes", params(("name" = String, Path, description = "The connection's name")),
+    responses((status = 200, description = "The node closes the connection", body = Nothing),
+        (status = "default", description = "No node that answers has the connection", body = Problem, content_type = "application/problem+json")))]
+pub async fn close_connection(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+) -> Result<Json<Nothing>, Problem> {
+    let cluster = rooms.cluster.operated_by(&caller)?;
+    if !cluster.close_client(&name).await {
+        return Err(Problem::not_found(format!("no node that answers has the connection '{name}'")));
+    }
+    Ok(Json(Nothing {}))
+}
