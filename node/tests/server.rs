@@ -3,6 +3,7 @@ mod amqp;
 mod cluster;
 mod kafka;
 mod kinds;
+mod nats;
 mod queues;
 mod redis;
 mod support;

@@ -12,7 +12,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet, text};
@@ -35,7 +37,7 @@ pub const TOPICS_LABELLED_MAX: usize = 200;
 /// Label: one API of one protocol.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ApiLabel {
-    /// `kafka`, `admin` or `peer`.
+    /// The listener's name, such as `kafka`.
     pub protocol: &'static str,
     /// The API's name, from the dispatch table, never from a client.
     pub api: Cow<'static, str>,
@@ -211,6 +213,30 @@ pub struct TopicTraffic {
     pub fetched_batches: Counter,
 }
 
+impl TopicTraffic {
+    /// Counts batches that leave for a client.
+    pub fn note_fetched(&self, batches: &[Bytes]) {
+        self.fetched_batches.inc_by(batches.len() as u64);
+        self.fetched_bytes.inc_by(batches.iter().map(|batch| batch.len() as u64).sum());
+    }
+}
+
+/// The metrics of one API, looked up once.
+pub struct ApiMetrics {
+    seconds: Histogram,
+    errors: Counter,
+}
+
+impl ApiMetrics {
+    /// Counts a request that has ended.
+    pub fn observe(&self, took: Duration, has_failed: bool) {
+        self.seconds.observe(took.as_secs_f64());
+        if has_failed {
+            self.errors.inc();
+        }
+    }
+}
+
 /// The store's own counters, read at each scrape.
 #[derive(Debug)]
 struct Store(Arc<storage::Stats>);
@@ -384,6 +410,14 @@ impl Metrics {
             produced_records: self.traffic.produced_records.get_or_create_owned(&label),
             fetched_bytes: self.traffic.fetched_bytes.get_or_create_owned(&label),
             fetched_batches: self.traffic.fetched_batches.get_or_create_owned(&label),
+        }
+    }
+
+    pub fn api(&self, door: ListenerLabel, api: &'static str) -> ApiMetrics {
+        let label = ApiLabel { protocol: door.listener, api: api.into() };
+        ApiMetrics {
+            seconds: self.requests.get_or_create_owned(&label),
+            errors: self.request_errors.get_or_create_owned(&label),
         }
     }
 

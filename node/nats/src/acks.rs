@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use model::stream::Receipt;
 use node_core::access::Read;
 use node_core::subjects::ReplyInbox;
+use tokio::time::Instant;
 
 use super::client::Client;
 use super::failure::Result;
@@ -60,7 +61,11 @@ pub async fn send(client: &Client, batch: Batch) {
         Result::Ok(client.cursors().settle_leases(&cursor, &receipts).await?)
     };
 
-    match settling.await {
+    let began = Instant::now();
+    let settled = settling.await;
+    client.shared.apis.ack.observe(began.elapsed(), settled.is_err());
+
+    match settled {
         Ok(()) => confirmed_to.iter().for_each(|inbox| client.answer(inbox, &[], &[])),
         Err(failure) if failure.is_gone() => {
             confirmed_to.iter().for_each(|inbox| client.no_responders(inbox, "$JS.ACK"))

@@ -10,8 +10,9 @@ use node_core::cursors::StreamHandle;
 use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use super::LISTENER;
 use super::client::Client;
 use super::failure::{Failure, Result};
 use super::info::node_name;
@@ -24,6 +25,7 @@ const DESCRIPTIONS_MAX: usize = 256;
 
 /// `asked` is the request's subject without `$JS.API.`.
 pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<ReplyInbox>) {
+    let began = Instant::now();
     let _turn = client.turns.acquire().await;
     let is_get = asked.contains(".GET.");
     let _budget =
@@ -36,6 +38,7 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
     }
 
     let Ok((kind, outcome)) = timeout(WITHIN, Box::pin(dispatch(client, asked, request))).await else { return };
+    client.shared.metrics().api(LISTENER, kind).observe(began.elapsed(), outcome.is_err());
     client.shared.answered.fetch_add(1, Relaxed);
     client.shared.failed.fetch_add(outcome.is_err().into(), Relaxed);
     let mut answer = outcome.unwrap_or_else(|failure| json!({"error": failure}));

@@ -12,7 +12,7 @@ use node_core::base::Base;
 use node_core::cluster::Cluster;
 use node_core::config;
 use node_core::listening::{Budget, ClientListener};
-use node_core::metrics::ListenerLabel;
+use node_core::metrics::{ApiMetrics, ListenerLabel};
 use node_core::seams::{Listener, Stop};
 use node_core::subjects::Subjects;
 use node_core::tasks::Task;
@@ -58,11 +58,15 @@ pub fn door(context: DoorContext) -> Task {
 /// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let api = |name| rooms.cluster.metrics().api(LISTENER, name);
+    let apis =
+        Apis { publish: api("publish"), ack: api("ack"), pull: api("consumer_next"), direct_get: api("direct_get") };
     let shared = Arc::new(Shared {
         situation: watch::Sender::new(info::Situation::of(&rooms.cluster)),
         rooms,
         config,
         budget,
+        apis,
         pulls: Semaphore::new(PULLS_MAX),
         answered: AtomicU64::new(0),
         failed: AtomicU64::new(0),
@@ -82,11 +86,20 @@ struct Shared {
     rooms: Rooms,
     config: config::Nats,
     budget: Budget,
+    apis: Apis,
     situation: watch::Sender<info::Situation>,
     pulls: Semaphore,
     /// The requests of JetStream that this node has answered, and those of them with an error.
     answered: AtomicU64,
     failed: AtomicU64,
+}
+
+/// The metrics of the requests that come with every message.
+struct Apis {
+    publish: ApiMetrics,
+    ack: ApiMetrics,
+    pull: ApiMetrics,
+    direct_get: ApiMetrics,
 }
 
 impl Deref for Shared {

@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use model::stream::Replaces;
 use node_core::subjects::{BoundStream, ReplyInbox, StoreOptions};
 use serde_json::json;
+use tokio::time::Instant;
 use wire::nats::{self, Message};
 
 use super::client::Client;
@@ -20,6 +21,7 @@ pub fn store<'a>(
     message: Message<'_>,
     inbox: Option<ReplyInbox>,
 ) -> BoxFuture<'a, ()> {
+    let began = Instant::now();
     let stream = client.stream_of(&listening);
     let storing =
         storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?));
@@ -33,6 +35,7 @@ pub fn store<'a>(
             Ok(storing) => storing.await.map_err(Failure::from),
             Err(failure) => Err(failure),
         };
+        client.shared.apis.publish.observe(began.elapsed(), stored.is_err());
         let Some(inbox) = inbox else { return };
 
         let name = &stream.config.name;

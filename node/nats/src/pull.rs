@@ -110,7 +110,9 @@ pub async fn run(client: &Client, asked: Asked) {
         Result::Ok((cursor, consumer))
     };
 
-    match (finding.await, request) {
+    let found = finding.await;
+    let is_refused = found.is_err() || request.is_err();
+    match (found, request) {
         (Ok((cursor, consumer)), Ok(request)) => {
             let flow = Flow { client, cursor, inbox, subscriber: None, sent: Sent::now(None) };
             let heartbeat =
@@ -128,6 +130,7 @@ pub async fn run(client: &Client, asked: Asked) {
             client.answer_status(&inbox, Headers::status(&format!("400 Bad Request - {}", failure.description)))
         }
     }
+    client.shared.apis.pull.observe(at.elapsed(), is_refused);
 }
 
 /// Asks the leader for the consumer, and remembers it.

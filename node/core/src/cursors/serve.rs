@@ -84,7 +84,10 @@ impl Cursors {
             Request::Letters(letters) => bare(self.take_letters(handle, &letters, parts).map(Response::published)),
             Request::Stream(call) => Box::pin(async move {
                 match cursors.serve_call(&handle, call).await {
-                    Ok((outcome, parts)) => (Response::Stream(Ok(outcome)), parts),
+                    Ok((outcome, parts)) => {
+                        handle.local.traffic().note_fetched(&parts);
+                        (Response::Stream(Ok(outcome)), parts)
+                    }
                     Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
                 }
             }),
@@ -132,7 +135,11 @@ impl Cursors {
         let Response::Got(Some((item, _))) = &response else { return (response, Vec::new()) };
         match self.records(&handle.local, &[item.offset], 0).await {
             Ok(mut found) => match found.batches.remove(&item.offset) {
-                Some((_, batch)) => (response, vec![batch]),
+                Some((_, batch)) => {
+                    let parts = vec![batch];
+                    handle.local.traffic().note_fetched(&parts);
+                    (response, parts)
+                }
                 None => {
                     handle.of_queue.missing(found.missing);
                     (Response::NotHere, Vec::new())

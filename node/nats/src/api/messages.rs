@@ -9,6 +9,7 @@ use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
 use node_core::subjects::{PurgeRequest, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 use wire::nats::{self, Headers};
 
 use crate::client::Client;
@@ -88,7 +89,11 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         find(client, &stream, &request).await
     };
 
-    let entry = match finding.await {
+    let began = Instant::now();
+    let found = finding.await;
+    client.shared.apis.direct_get.observe(began.elapsed(), found.is_err());
+
+    let entry = match found {
         Ok(entry) => entry,
         Err(failure) if failure.is_gone() => {
             return client.no_responders(inbox, &format!("$JS.API.DIRECT.GET.{names}"));
