@@ -12,7 +12,7 @@ use node_core::cluster::RegisteredConnection;
 use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::info::{Greeting, Situation};
@@ -22,6 +22,8 @@ use super::{LISTENER, Shared};
 
 /// The clients of a drained node are closed one by one within this time, so that they do not all arrive at once.
 const MOVE_WITHIN_MS: u64 = 5_000;
+/// A client that is sent away may try the same node first, within this time.
+const RETURN_WITHIN: Duration = Duration::from_secs(3);
 /// A client that makes no progress with its messages for so long is closed as a slow consumer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -129,9 +131,14 @@ fn may_stay(client: &Client) -> Result<(), String> {
 }
 
 /// Tells the client of changes among the nodes, from its first PONG on. Ends when the client should go to another node,
-/// because this one is drained. That holds for a new connection too, since clients pick among all nodes that they know.
+/// because this one is drained. A drain moves the clients that it finds, and those that come straight back. Later ones
+/// stay, as at the other doors: the node is ready, so a load balancer would bring them back again and again.
 async fn inform(client: &Client, greeting: Greeting, mut told: String, answered: tokio::sync::oneshot::Receiver<()>) {
     let mut situation = client.shared.situation.subscribe();
+    let is_leaving = || Situation::of(&client.shared.rooms.cluster).is_leaving;
+    let mut predates_drain = !is_leaving();
+    let may_be_back = !predates_drain && client.shared.moved_at.lock().is_some_and(|at| at.elapsed() < RETURN_WITHIN);
+
     let _or_never = answered.await;
     loop {
         let now = situation.borrow_and_update().clone();
@@ -141,13 +148,17 @@ async fn inform(client: &Client, greeting: Greeting, mut told: String, answered:
             told = line;
         }
 
-        if now.is_leaving && !now.serving.is_empty() {
+        predates_drain |= !is_leaving();
+        if now.is_leaving && !now.serving.is_empty() && (predates_drain || may_be_back) {
             sleep(Duration::from_millis(rand::random_range(0..MOVE_WITHIN_MS))).await;
             // The drain may be over by now.
-            if Situation::of(&client.shared.rooms.cluster).is_leaving {
-                return;
+            if !is_leaving() {
+                continue;
             }
-            continue;
+            if predates_drain {
+                *client.shared.moved_at.lock() = Some(Instant::now());
+            }
+            return;
         }
         let _the_client_has_the_sender = situation.changed().await;
     }

@@ -16,7 +16,9 @@ use node_core::metrics::{ApiMetrics, ListenerLabel};
 use node_core::seams::{Listener, Stop};
 use node_core::subjects::Subjects;
 use node_core::tasks::Task;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 mod acks;
 mod api;
@@ -67,6 +69,7 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         config,
         budget,
         apis,
+        moved_at: Mutex::default(),
         pulls: Semaphore::new(PULLS_MAX),
         answered: AtomicU64::new(0),
         failed: AtomicU64::new(0),
@@ -88,6 +91,8 @@ struct Shared {
     budget: Budget,
     apis: Apis,
     situation: watch::Sender<info::Situation>,
+    /// When a drain last closed a connection that was older than the drain.
+    moved_at: Mutex<Option<Instant>>,
     pulls: Semaphore,
     /// The requests of JetStream that this node has answered, and those of them with an error.
     answered: AtomicU64,

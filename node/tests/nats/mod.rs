@@ -1,10 +1,16 @@
 //! What a node does for its NATS clients as for those of the other doors. The clients block the test's own thread,
 //! and the nodes run on the runtime's others.
+use std::time::Duration;
+
 use harness::nats::{Message, Nats};
+use model::NodeId;
+use node::access::Caller;
+use node::config::Extras;
 use node::seams::formats::Formats;
 use serde_json::json;
+use tokio::time::sleep;
 
-use crate::support::node::{Node, start_with_doors, until};
+use crate::support::node::{Node, start_three_with_extras, start_with_doors, until};
 
 /// The value of the line of `/metrics` that begins with `series`.
 fn metric(node: &Node, series: &str) -> u64 {
@@ -34,4 +40,20 @@ async fn requests_and_bytes_read_are_counted() {
         until(api, async || (metric(&node, &series) == 1).then_some(())).await;
     }
     assert_eq!(metric(&node, "flotilla_request_errors_total{protocol=\"nats\",api=\"stream_info\"}"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_node_is_ready_and_so_keeps_a_new_client() {
+    let mut extras = Extras::default();
+    extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
+    let nodes = start_three_with_extras(&extras, |_| {}).await;
+    let drained = nodes[2].rooms();
+    let cluster = drained.cluster.operated_by(&Caller::owner()).unwrap();
+    until("the drain", async || cluster.drain(NodeId(3), true).await.ok()).await;
+    until("its duty", async || drained.image().duty(NodeId(3)).map(drop)).await;
+
+    let mut client = Nats::anonymous(nodes[2].running.nats_address().unwrap()).unwrap();
+    // A client that is sent away is closed within 5 s.
+    sleep(Duration::from_secs(6)).await;
+    client.flush().expect("an open connection");
 }
