@@ -78,6 +78,7 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
     let text = std::fs::read_to_string(&files[1]).expect("read").replace("node_id = 2", "node_id = 1");
     let text =
         text.replace("# cluster.secret =", "cluster.secret =").replace("0.1:9740", "0.1:9092").replace('\n', "\r\n");
+    let text = text.replace("insecure = true", "secure = true");
     let file = tempfile::NamedTempFile::new().expect("a file");
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, utf16).expect("written");
@@ -86,6 +87,7 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
     for words in ["node_id must differ", "cluster.secret must be the same", "seeds lacks 10.77.0.1:9740"] {
         assert!(errors.contains(words), "{errors}");
     }
+    assert!(errors.contains("secure must be the same"), "{errors}");
     assert_eq!(output.status.code(), Some(1));
 }
 

@@ -38,7 +38,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             Ok(loaded) => {
                 println!("{}: ok", file.display());
                 loaded.warnings().into_iter().for_each(warn);
-                nodes.push(compare::Node { file: file.display().to_string(), config: loaded.settings.node });
+                let is_secure = loaded.settings.security.is_secure;
+                nodes.push(compare::Node { file: file.display().to_string(), config: loaded.settings.node, is_secure });
             }
             Err(problems) if files.len() > 1 => note(format!("{}: {problems}", file.display())),
             Err(problems) => note(problems),

@@ -11,6 +11,8 @@ pub struct Node {
     pub file: String,
     /// Valid by itself.
     pub config: Config,
+    /// The setting `secure`.
+    pub is_secure: bool,
 }
 
 /// Everything that keeps these nodes from being one cluster. The cluster may have more nodes.
@@ -18,7 +20,7 @@ pub fn conflicts(nodes: &[Node]) -> Vec<String> {
     let mut found = Vec::new();
     for (place, node) in nodes.iter().enumerate() {
         for earlier in &nodes[..place] {
-            let broken = broken_rules(&earlier.config, &node.config);
+            let broken = broken_rules(earlier, node);
             found.extend(broken.map(|rule| format!("{} and {}: {rule}", earlier.file, node.file)));
         }
     }
@@ -35,7 +37,11 @@ pub fn conflicts(nodes: &[Node]) -> Vec<String> {
     found
 }
 
-fn broken_rules(one: &Config, other: &Config) -> impl Iterator<Item = &'static str> {
+fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> {
+    let is_only_one_secure = one.is_secure != other.is_secure;
+    let one = &one.config;
+    let other = &other.config;
+
     let founds = |config: &Config| config.bootstrap_expect > 1 || config.seeds.is_empty();
     let both_found = founds(one) && founds(other);
     let both_name_cluster = one.cluster_id.is_some() && other.cluster_id.is_some();
@@ -47,6 +53,7 @@ fn broken_rules(one: &Config, other: &Config) -> impl Iterator<Item = &'static s
         (peer_address(one) == peer_address(other), "the peer address must differ"),
         (kafka.is_some() && *kafka == other.listeners.kafka.advertise, "advertise.kafka must differ"),
         (!accepts(one, other) || !accepts(other, one), "cluster.secret must be the same"),
+        (is_only_one_secure, "secure must be the same"),
         (both_name_cluster && one.cluster_id != other.cluster_id, "cluster_id must be the same"),
         (both_found && one.bootstrap_expect != other.bootstrap_expect, "bootstrap_expect must be the same"),
         (one.seeds.is_empty() && other.seeds.is_empty(), "without seeds each founds a cluster of its own"),
