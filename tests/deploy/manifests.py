@@ -5,6 +5,7 @@ The metrics that the mounted rules and dashboard name are checked in node/core/s
 
 import os
 import re
+import shutil
 import sys
 from pathlib import Path
 
@@ -40,7 +41,7 @@ class Pod:
         self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         self.pre_stop = self.container["lifecycle"]["preStop"]["exec"]["command"]
         self.env: dict[str, str] = {}
-        fields = {"metadata.name": f"flotilla-{ordinal}", "metadata.namespace": "trial"}
+        fields = {"metadata.name": f"flotilla-{ordinal}", "metadata.namespace": "trial", "metadata.labels['zone']": "north"}
         for variable in self.container["env"]:
             match variable.get("valueFrom"):
                 case {"fieldRef": {"fieldPath": path}}:
@@ -128,7 +129,29 @@ def rendered(*flags: str, values: dict | None = None) -> dict[str, dict]:
     return objects(run(*RENDER, "--values=-", *flags, input=yaml.dump(values or {})))
 
 
+def notes(*flags: str) -> str:
+    """`helm template` leaves the notes out, so a copy of the chart has them in a manifest."""
+    copy = shutil.copytree(RENDER[-1], WORK / "chart", dirs_exist_ok=True)
+    (copy / "templates/notes.yaml").write_text('notes: {{ include "flotilla/templates/NOTES.txt" . | toJson }}')
+    return yaml.safe_load(run(*RENDER[:-1], copy, "--show-only=templates/notes.yaml", *flags))["notes"]
+
+
+def notes_and_racks() -> None:
+    assert "WARNING" not in notes(), "flotilla.unknownValues lacks a key of values.yaml"
+    warned = notes("--set=tls.enabled=true,replicaCount=5,settings.log.level=warn,nats.enabled=true")
+    assert "ignores them: replicaCount, tls.enabled." in warned and "--insecure" in warned, warned
+    assert "flotilla:4222" in warned and "redis.enabled=true" in warned, warned
+
+    racked = rendered(values={"racks": ["a b", "c", 3]})["StatefulSet/flotilla"]
+    pods = [Pod(ordinal, racked) for ordinal in range(4)]
+    assert [settings(pod.command, pod.env)["rack"] for pod in pods] == ["a b", "c", "3", "a b"]
+    pod = Pod(0, rendered("--set=rackLabel=zone")["StatefulSet/flotilla"])
+    assert settings(pod.command, pod.env)["rack"] == "north"
+    assert not succeeds(*RENDER, "--set=rackLabel=zone,racks={a}")
+
+
 def chart() -> None:
+    notes_and_racks()
     assert rendered() == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
     nested = ["--set=settings.runtime.workers=4", "--set=settings.log.level=null"]

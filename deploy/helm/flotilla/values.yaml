@@ -59,6 +59,12 @@ antiAffinity: true
 nodeSelector: {}
 tolerations: []
 
+# A node's rack, across which replicas are spread. Set one of the two, or neither.
+# The label of the pod that holds its rack, for example topology.kubernetes.io/zone where Kubernetes copies that to pods.
+rackLabel: ""
+# Or the racks of pod 0, 1, 2 and so on, in turns, for example [a, b, c]. This moves no pod: name where their volumes are.
+racks: []
+
 # Who may connect, as peers of a NetworkPolicy: by default the pods of this namespace. Add your Prometheus. Empty: anyone.
 clients:
   - podSelector: {}

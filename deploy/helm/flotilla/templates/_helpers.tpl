@@ -75,3 +75,26 @@
 {{- end }}
 {{- toJson $open }}
 {{- end }}
+
+{{- /* The given values that the chart does not read, with commas. A template cannot read values.yaml, so its keys stand here again. */}}
+{{- define "flotilla.unknownValues" -}}
+{{- $whole := list "replicas" "secret" "secure" "settings" "adminHosts" "stopWaitSeconds" "resources" "antiAffinity" }}
+{{- $whole = concat $whole (list "nodeSelector" "tolerations" "rackLabel" "racks" "clients" "clusterDomain") }}
+{{- /* Helm gives these to a subchart. */}}
+{{- $whole = concat $whole (list "global" "enabled") }}
+{{- $sections := dict "image" (list "repository" "tag" "pullSecrets") "tls" (list "secretName" "names") "storage" (list "size" "className") }}
+{{- $sections = merge $sections (dict "redis" (list "enabled") "nats" (list "enabled") "metrics" (list "public")) }}
+{{- $unknown := list }}
+{{- range $name, $value := .Values }}
+{{- if and (hasKey $sections $name) (kindIs "map" $value) }}
+{{- range keys $value | sortAlpha }}
+{{- if not (has . (get $sections $name)) }}
+{{- $unknown = append $unknown (print $name "." .) }}
+{{- end }}
+{{- end }}
+{{- else if not (or (has $name $whole) (kindIs "invalid" $value)) }}
+{{- $unknown = append $unknown $name }}
+{{- end }}
+{{- end }}
+{{- join ", " $unknown }}
+{{- end }}

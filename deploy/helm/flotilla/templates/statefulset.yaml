@@ -10,6 +10,14 @@
 {{- if not (has (toString .Values.secure) (list "true" "false" "<nil>")) }}
 {{- fail (printf "secure is %v. Give true or false." .Values.secure) }}
 {{- end }}
+{{- if and .Values.racks .Values.rackLabel }}
+{{- fail "racks and rackLabel are both set. Remove one of them." }}
+{{- end }}
+{{- $exportRack := "" }}
+{{- with .Values.racks }}
+{{- $pick := "rack() { shift $((${POD##*-} % $#)); echo \"$1\"; }" }}
+{{- $exportRack = printf "%s; export FLOTILLA__RACK=\"$(rack '%s')\"; " $pick (join "' '" .) | replace "'" "''" }}
+{{- end }}
 {{- $seeds := list }}
 {{- range until $founders }}
 {{- $seeds = append $seeds (printf "%s-%d.$(DOMAIN):9740" $.Release.Name .) }}
@@ -64,7 +72,7 @@ spec:
       containers:
         - name: flotilla
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          command: [sh, -c, 'exec flotilla server --node-id $((${POD##*-} + 1)) "$@"', sh]
+          command: [sh, -c, '{{ $exportRack }}exec flotilla server --node-id $((${POD##*-} + 1)) "$@"', sh]
           args:
             - --data=/var/lib/flotilla
             - --kafka=0.0.0.0:9092
@@ -94,6 +102,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: DOMAIN
               value: {{ .Release.Name }}-nodes.$(NAMESPACE).svc.{{ .Values.clusterDomain }}
+            {{- with .Values.rackLabel }}
+            - name: FLOTILLA__RACK
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['{{ . }}']" } }
+            {{- end }}
             - name: FLOTILLA__CLUSTER__SECRET
               valueFrom: { secretKeyRef: { name: {{ $secret }}, key: cluster.secret } }
             - name: FLOTILLA__CLUSTER__SECRET_ACCEPTED
