@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use wire::amqp::method::{Method, connection};
 
 use crate::amqp::frames::{Frames, listening};
-use crate::amqp::management::{GUEST, get, raw};
-use crate::support::node::{Node, start_three_of, until};
+use crate::amqp::management::{GUEST, get, raw, send};
+use crate::support::node::{Node, start_three_of, start_with_doors, until};
 
 /// Only catches hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -103,4 +103,19 @@ async fn a_node_of_the_previous_release_answers_for_its_amqp_clients() {
     let (_, head, _) = raw(&nodes[0], "GET /v1/connections", GUEST, "").await;
     assert!(!head.contains("older"), "{head}");
     assert_amqp_is_closed(&nodes[0], &row, amqp).await;
+}
+
+#[tokio::test]
+async fn a_node_tells_the_address_of_each_door_that_is_open() {
+    let node = start_with_doors(Formats::OURS).await;
+    let described = get(&node, "/v1/nodes").await;
+    assert_eq!(described[0]["amqp"], Value::Null);
+
+    let mut page = String::new();
+    send(&node, "GET /console/connect", "", b"").await.read_to_string(&mut page).await.expect("text");
+    for (door, address) in [("redis", node.running.redis_address()), ("nats", node.running.nats_address())] {
+        let address = address.expect("an open door");
+        assert_eq!(described[0][door], address.to_string());
+        assert!(page.contains(&format!("{door}://")) && page.contains(&format!(":{}", address.port())), "{page}");
+    }
 }

@@ -7,7 +7,8 @@ use crate::frame::Page;
 use crate::request::Request;
 use crate::widgets::card;
 
-/// For each language: `=== NAME`, the Kafka example, `---`, the AMQP example. `$KAFKA` and `$AMQP` stand for addresses.
+/// For each language: `=== NAME`, then the examples for Kafka, AMQP, Redis and NATS, with `---` between them.
+/// `$KAFKA`, `$AMQP`, `$REDIS` and `$NATS` stand for addresses.
 const EXAMPLES: &str = include_str!("connect.txt");
 
 pub fn page(request: &Request) -> Page {
@@ -18,22 +19,32 @@ pub fn examples(request: &Request) -> Markup {
     let image = request.rooms.image();
     let addresses = |kind| image.nodes.keys().filter_map(|node| request.address(*node, kind)).collect::<Vec<_>>();
     let kafka = addresses(ListenerKind::Kafka).join(",");
-    let amqp =
-        request.address(request.rooms.node_id(), ListenerKind::Amqp).or_else(|| addresses(ListenerKind::Amqp).pop());
+    let nearest = |kind| request.address(request.rooms.node_id(), kind).or_else(|| addresses(kind).pop());
     let languages: Vec<_> = EXAMPLES.split("=== ").filter_map(|section| section.split_once('\n')).collect();
     let (chosen, code) = *languages.iter().find(|(name, _)| *name == request.text("language")).unwrap_or(&languages[0]);
-    let (kafka_code, amqp_code) = code.split_once("---\n").unwrap_or_default();
-    let example = |title: &str, code: String| {
+    let example = |title: &str, placeholder: &str, address: &str| {
+        let code = code.split("---\n").find(|code| code.contains(placeholder)).unwrap_or_default();
+        let code = code.replace(placeholder, address);
         html! { div.example { h3 { (title) } button.copy hx-morph-skip { "Copy" } pre { code { (code) } } } }
     };
     let body = html! {
         p.tabs { @for (name, _) in &languages {
             a href=(request.with(&[("language", name)])) aria-current=(*name == chosen) { (name) }
         } }
-        (example("With a Kafka client", kafka_code.replace("$KAFKA", &kafka)))
-        @if let Some(amqp) = amqp {
-            (example("With a RabbitMQ client", amqp_code.replace("$AMQP", &amqp)))
+        (example("With a Kafka client", "$KAFKA", &kafka))
+        @if let Some(amqp) = nearest(ListenerKind::Amqp) {
+            (example("With a RabbitMQ client", "$AMQP", &amqp))
             p.note { "The user guest works only from the node's own machine. From elsewhere, use a configured user." }
+        }
+        @if let Some(redis) = nearest(ListenerKind::Redis) {
+            (example("With a Redis client", "$REDIS", &redis))
+        } @else {
+            p.note { "For clients of Redis Streams, give the nodes the setting listeners.redis." }
+        }
+        @if let Some(nats) = nearest(ListenerKind::Nats) {
+            (example("With a NATS client", "$NATS", &nats))
+        } @else {
+            p.note { "For clients of NATS and JetStream, give the nodes the setting listeners.nats." }
         }
     };
     card("Send your first message", body)

@@ -53,6 +53,12 @@ pub struct NodeReport {
     pub id: NodeId,
     /// Kafka address.
     pub kafka: String,
+    /// AMQP address; null if the node has no such port.
+    pub amqp: Option<String>,
+    /// Redis address; null if the node has no such port.
+    pub redis: Option<String>,
+    /// NATS address; null if the node has no such port.
+    pub nats: Option<String>,
     /// HTTP address.
     pub admin: String,
     /// Inter-node address.

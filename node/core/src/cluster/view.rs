@@ -57,9 +57,13 @@ impl Cluster {
             let (host, port) = self.node_address(node, kind, via).unwrap_or_default();
             format!("{host}:{port}")
         };
+        let optional = |node, kind| self.node_address(node, kind, via).map(|(host, port)| format!("{host}:{port}"));
         let report = |node: &model::controller::Node| NodeReport {
             id: node.id,
             kafka: address(node.id, ListenerKind::Kafka),
+            amqp: optional(node.id, ListenerKind::Amqp),
+            redis: optional(node.id, ListenerKind::Redis),
+            nats: optional(node.id, ListenerKind::Nats),
             admin: address(node.id, ListenerKind::Admin),
             peer: address(node.id, ListenerKind::Peer),
             rack: node.rack.clone(),
