@@ -20,6 +20,12 @@ pub fn is_valid(text: &str) -> bool {
     words <= SUBJECT_WORDS_MAX
 }
 
+/// Whether the text can be one word of a subject, and the name of a file.
+pub fn is_name(text: &str) -> bool {
+    let is_illegal = |letter: char| letter.is_whitespace() || letter.is_control() || ".*>/\\".contains(letter);
+    (1..=255).contains(&text.len()) && !text.contains(is_illegal)
+}
+
 /// The subject that a record's key or routing key stands for, if any.
 pub fn of_key(key: &[u8]) -> Option<&str> {
     str::from_utf8(key).ok().filter(|text| text.len() <= SUBJECT_BYTES_MAX && is_valid(text))

@@ -74,7 +74,7 @@ impl Client {
         if streams.len() >= REMEMBERED_MAX {
             streams.pop_first();
         }
-        let stream = Arc::new(StreamConfig::of(&listening.rules));
+        let stream = Arc::new(StreamConfig::of(listening));
         streams.insert(listening.stream.group(), (listening.rules.clone(), stream.clone()));
         stream
     }

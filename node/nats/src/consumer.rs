@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::failure::{Failure, Result};
 use super::json;
-use super::stream::{Echoed, is_name, sort_out};
+use super::stream::{Echoed, sort_out};
 
 const NOT_SUPPORTED: [&str; 5] =
     ["pause_until", "priority_groups", "priority_policy", "priority_timeout", "rate_limit_bps"];
@@ -219,7 +219,7 @@ impl Config {
         let mut numbers = [self.inactive_threshold, acks.ack_wait, push.idle_heartbeat, pulls.max_waiting].into_iter();
         let objections = [
             (
-                !is_name(&self.name),
+                !subject::is_name(&self.name),
                 10103,
                 "a consumer name has up to 255 bytes, and no blank, '.', '*', '>', '/' or '\\'",
             ),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::subject;
 use node_core::access::{Describe, Read};
 use node_core::cursors::{NamedCursor, PullError, StreamError};
 use node_core::subjects::ReplyInbox;
@@ -17,7 +18,6 @@ use super::consumer::Consumer;
 use super::failure::{Failure, Result};
 use super::flow::{Flow, Sent};
 use super::json;
-use super::stream::is_name;
 
 /// Stands for a pull that never expires.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
@@ -89,7 +89,7 @@ impl Request {
 
 /// The places that a pull holds, on its connection and on its node; `None` if it is refused, and told so.
 pub fn admit<'a>(client: &'a Client, asked: &Asked) -> Option<[SemaphorePermit<'a>; 2]> {
-    if !is_name(&asked.consumer) {
+    if !subject::is_name(&asked.consumer) {
         client.no_responders(&asked.inbox, "$JS.API.CONSUMER.MSG.NEXT");
         return None;
     }

@@ -149,3 +149,53 @@ async fn an_import_outlives_its_client_and_a_second_one_proposes_nothing() {
     let report = get(&node, "/api/import-status").await;
     assert_eq!((&report["made"], &report["taken"]), (&json!({}), &all));
 }
+
+#[tokio::test]
+async fn the_streams_of_redis_and_nats_keep_their_kind_and_stay_out_of_the_lists_of_rabbitmq() {
+    let limits = json!({ "messages": 5, "per_key": 1, "is_indexed": true, "window_ms": 120_000 });
+    let of_nats = |name: &str, kind: &str, subject: &str| json!({ "name": name, "kind": kind, "subjects": [subject], "limits": limits, "note": "{}" });
+    let document = json!({
+        "queues": [{ "name": "audit" }],
+        "bindings": [{ "source": "amq.topic", "destination": "audit" }],
+        "flotilla_streams": [
+            of_nats("KV_prices", "bucket", "$KV.prices.>"), of_nats("SHOP", "jetstream_stream", "shop.>"),
+            { "name": "jobs:eu", "kind": "redis_stream" },
+        ],
+        "flotilla_bindings": [
+            { "source": "amq.nats", "destination": "audit", "routing_key": "shop.#" },
+            { "source": "amq.topic", "destination": "jobs:eu" },
+        ],
+    });
+    let source = start().await;
+    assert_eq!(import(&source, &document).await.0, 204);
+    let exported = get(&source, "/api/definitions").await;
+    assert_eq!(names(&exported["queues"]), ["audit"]);
+    assert_eq!(names(&exported["flotilla_streams"]), ["KV_prices", "SHOP", "jobs:eu"]);
+    assert_eq!(["bindings", "flotilla_bindings"].map(|key| exported[key].as_array().unwrap().len()), [1, 2]);
+
+    let target = start().await;
+    let (_, report) = asked(&target, "POST /api/definitions?dry_run", &exported).await;
+    assert_eq!(
+        [&report["made"]["stream"], &report["made"]["binding"], &report["left_out_count"]],
+        [3, 3, 0],
+        "{report}"
+    );
+    for _ in 0..2 {
+        assert_eq!(import(&target, &exported).await.0, 204);
+        assert_eq!(get(&target, "/api/definitions").await, exported);
+    }
+    let kinds =
+        ["KV_prices", "SHOP", "jobs:eu"].map(|name| target.rooms().queues.queue("/", name).unwrap().kind().key());
+    assert_eq!(kinds, ["bucket", "jetstream_stream", "redis_stream"]);
+
+    for (row, why) in [
+        (json!({ "name": "audit", "kind": "redis_stream" }), "is a queue, not a Redis stream"),
+        (of_nats("SHOP", "jetstream_stream", "store.>"), "other subjects or limits"),
+        (of_nats("OTHER", "jetstream_stream", "shop.eu"), "overlap"),
+        (of_nats("SPY", "jetstream_stream", "_INBOX.>"), "overlaps"),
+        (of_nats("a.b", "jetstream_stream", "free"), "has no blank"),
+    ] {
+        let (status, reason) = import(&target, &json!({ "flotilla_streams": [row] })).await;
+        assert!(status == 400 && reason.contains(why), "{reason}");
+    }
+}

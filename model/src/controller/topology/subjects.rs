@@ -18,6 +18,10 @@ use crate::{limits, subject};
 /// The topic exchange that gets what is published to subjects. It is made on first use, since a longer list of built-in
 /// exchanges would change the result of stored commands.
 pub const SUBJECTS_EXCHANGE: &str = "amq.nats";
+/// The subjects of one stream.
+const SUBJECTS_MAX: usize = 256;
+/// A stream on these would store the requests to the node, or the answers of other clients.
+const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "_INBOX.>"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectStream {
@@ -39,6 +43,27 @@ pub struct PutStream {
 }
 
 impl SubjectStream {
+    /// For the proposer. The error is a sentence for the client.
+    pub fn check_patterns(&self) -> Result<(), String> {
+        let subjects = &self.subjects;
+        if subjects.len() > SUBJECTS_MAX {
+            return Err(format!("a stream listens to at most {SUBJECTS_MAX} subjects"));
+        }
+        for (place, pattern) in subjects.iter().enumerate() {
+            if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
+                return Err(format!("invalid subject \"{pattern}\""));
+            }
+            // A pattern such as `*.created` matches none of those subjects that clients really use.
+            let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
+            let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
+            let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);
+            if let Some(other) = others.find(|other| subject::overlap(pattern, other)) {
+                return Err(format!("subject \"{pattern}\" overlaps with \"{other}\""));
+            }
+        }
+        Ok(())
+    }
+
     fn bindings(&self, name: &str) -> impl Iterator<Item = Binding> {
         self.subjects.iter().map(|pattern| Binding {
             source: SUBJECTS_EXCHANGE.to_owned(),

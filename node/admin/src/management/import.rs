@@ -232,7 +232,7 @@ async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch:
         let at_once = match steps[0].label.kind {
             // Of two rows with one name the later one counts.
             Kind::Vhost | Kind::Policy => 1,
-            Kind::Queue => QUEUES_AT_ONCE,
+            Kind::Queue | Kind::Stream => QUEUES_AT_ONCE,
             _ => OTHERS_AT_ONCE,
         };
         let proposals = (0..steps.len())

@@ -6,6 +6,7 @@ mod draft;
 mod owners;
 mod policies;
 mod report;
+mod streams;
 mod switch;
 mod values;
 
@@ -33,6 +34,7 @@ pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
     BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
 };
+pub use streams::StreamDeclaration;
 pub use switch::{QueueKind, STREAM_IN_NAME_ONLY, Streams};
 pub use values::{Scalar, Values};
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::controller::security::{Operation, Resource};
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, PutStream, SubjectStream, TopologyChange, topic_name};
 use model::named::Named;
-use model::subject;
 use tokio::time::sleep;
 
 use super::{BoundStream, SubjectSession};
@@ -15,10 +14,6 @@ use crate::cluster::random_topic_id;
 use crate::cursors::{NamedCursor, StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
 
-/// The subjects of one stream.
-const SUBJECTS_MAX: usize = 256;
-/// A stream on these would store the requests to the node, or the answers of other clients.
-const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "_INBOX.>"];
 /// How often, and how many times, a change looks whether the log obeys its new rules.
 const AGAIN: Duration = Duration::from_millis(5);
 const LOOKS_MAX: usize = 1_000;
@@ -115,7 +110,7 @@ impl SubjectSession {
         known: Option<&BoundStream>,
         mut rules: SubjectStream,
     ) -> Result<(), StreamFailure> {
-        check_subjects(&rules.subjects).map_err(StreamFailure::Invalid)?;
+        rules.check_patterns().map_err(StreamFailure::Invalid)?;
         let version = known.map_or(0, |known| known.rules.limits.version) + 1;
         rules.limits.version = version;
         if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
@@ -154,23 +149,4 @@ impl SubjectSession {
         self.listening(stream)?;
         Ok(self.subjects.queues().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
-}
-
-fn check_subjects(subjects: &[String]) -> Result<(), String> {
-    if subjects.len() > SUBJECTS_MAX {
-        return Err(format!("a stream listens to at most {SUBJECTS_MAX} subjects"));
-    }
-    for (place, pattern) in subjects.iter().enumerate() {
-        if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
-            return Err(format!("invalid subject \"{pattern}\""));
-        }
-        // A pattern such as `*.created` matches none of those subjects that clients really use.
-        let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
-        let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
-        let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);
-        if let Some(other) = others.find(|other| subject::overlap(pattern, other)) {
-            return Err(format!("subject \"{pattern}\" overlaps with \"{other}\""));
-        }
-    }
-    Ok(())
 }

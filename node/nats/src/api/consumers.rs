@@ -45,8 +45,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         })?;
     }
 
-    let of_stream =
-        client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it.rules).config).unwrap_or_default();
+    let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
     let seen = client.session.access().authorize(&client.session.caller, Describe, NamedCursor::clone(&cursor))?;
     let view = match client.cursors().describe_cursor(&seen).await {

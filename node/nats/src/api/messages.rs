@@ -152,6 +152,6 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
 }
 
 fn config_unless_sealed(client: &Client, stream: &cursors::StreamHandle) -> Result<Config> {
-    let config = StreamConfig::of(&client.session.listening(stream)?.rules).config;
+    let config = StreamConfig::of(&client.session.listening(stream)?).config;
     if config.sealed { Err(UnmetCondition::Sealed.into()) } else { Ok(config) }
 }

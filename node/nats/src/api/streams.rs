@@ -51,7 +51,7 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
         }
         (Err(failure), _) => return Err(made.err().unwrap_or(failure).into()),
     };
-    if StreamConfig::of(&client.session.listening(&stream)?.rules).config != new.config {
+    if StreamConfig::of(&client.session.listening(&stream)?).config != new.config {
         return Err(Failure::new(400, 10058, "stream name already in use with a different configuration"));
     }
 
@@ -66,9 +66,8 @@ pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value
     let config = Config::read(name, request)?;
     let stream = client.session.stream_for(Describe, name).await?;
     let listening = client.session.listening(&stream)?;
-    let known = StreamConfig::of(&listening.rules);
-    // A restore may have lifted the limit of age.
-    if config != known.config || known.rules()?.limits.age_ms != listening.rules.limits.age_ms {
+    let known = StreamConfig::of(&listening);
+    if config != known.config {
         client.session.access().authorize(&client.session.caller, AlterConfigs, &listening.stream)?;
         config.check_update(&known.config)?;
         client.session.put_stream(name, Some(&listening), StreamConfig { config, ..known }.rules()?).await?;
@@ -109,7 +108,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHand
     let known = client
         .session
         .listening(stream)
-        .map_or_else(|_| StreamConfig::foreign(stream.name()), |it| StreamConfig::of(&it.rules));
+        .map_or_else(|_| StreamConfig::foreign(stream.name()), |it| StreamConfig::of(&it));
     let usage = client.cursors().usage(stream).await?;
     let view = usage.view;
 

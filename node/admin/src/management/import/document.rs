@@ -7,16 +7,16 @@ use std::fmt;
 
 use model::controller::TopologyError;
 use model::controller::security::Grant;
-use model::controller::topology::DEFAULT_VHOST;
+use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE, SubjectStream};
 use model::limits::NAME_BYTES_MAX;
-use node_core::queues::{Declaration, Scalar};
+use node_core::queues::{Declaration, Scalar, StreamDeclaration};
 use regex::bytes::Regex;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::report::{Kind, Label, Report};
 use crate::json;
-use crate::management::definitions::is_predeclared;
+use crate::management::definitions::{OWN_BINDINGS, OWN_EXCHANGES, OWN_STREAMS, is_predeclared};
 use crate::management::fields::{Fields, QUEUE_TYPE, invalid};
 use crate::management::permissions::{self, Of};
 use crate::management::request::read_within;
@@ -29,12 +29,15 @@ const HINTS_MAX: usize = 100;
 
 /// The lists of a document, in the order in which they are made.
 /// Policies come before queues, so that no queue starts without its policy.
-const LISTS: [(&str, Kind); 10] = [
+const LISTS: [(&str, Kind); 13] = [
     ("vhosts", Kind::Vhost),
     ("policies", Kind::Policy),
     ("queues", Kind::Queue),
+    (OWN_STREAMS, Kind::Stream),
     ("exchanges", Kind::Exchange),
+    (OWN_EXCHANGES, Kind::Exchange),
     ("bindings", Kind::Binding),
+    (OWN_BINDINGS, Kind::Binding),
     ("parameters", Kind::Parameter),
     ("global_parameters", Kind::GlobalParameter),
     ("users", Kind::User),
@@ -122,7 +125,9 @@ impl Document {
 
     fn add_rows(&mut self, key: &str, kind: Kind, rows: Vec<Value>) {
         let mut unknown: BTreeMap<String, usize> = BTreeMap::new();
-        for (index, row) in rows.into_iter().enumerate().filter(|(_, row)| !is_implied(kind, row)) {
+        for (index, row) in
+            rows.into_iter().enumerate().filter(|(_, row)| key == OWN_EXCHANGES || !is_implied(kind, row))
+        {
             let name = name_of(&row).unwrap_or_else(|| format!("{key}[{index}]"));
             let mut label = Label { kind, name, vhost: String::new() };
             let wanted = Fields::of(&label.name, row).and_then(|mut fields| {
@@ -139,6 +144,9 @@ impl Document {
                             of,
                             &mut fields,
                         )?)
+                    }
+                    Kind::Exchange if key == OWN_EXCHANGES => {
+                        Wanted::Declaration(subjects_exchange(label.vhost.clone(), &mut fields)?)
                     }
                     _ => Wanted::Declaration(self.declaration(kind, label.vhost.clone(), &mut fields)?),
                 };
@@ -163,6 +171,7 @@ impl Document {
                 fields.policy(vhost, name).map(Declaration::Policy)
             }
             Kind::Queue => queue(vhost, fields),
+            Kind::Stream => stream(vhost, fields).map(Declaration::Stream),
             Kind::Exchange => {
                 let name = fields.required("name")?;
                 let kind = fields.required("type")?;
@@ -214,6 +223,31 @@ fn queue(vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyErro
         queue.arguments.entry(QUEUE_TYPE.to_owned()).or_insert_with(|| Scalar::Text(kind.to_owned()));
     }
     Ok(Declaration::Queue(queue))
+}
+
+fn stream(vhost: String, fields: &mut Fields) -> Result<StreamDeclaration, TopologyError> {
+    let name = fields.required("name")?;
+    let key = fields.required("kind")?;
+    let rules = match LogKind::ALL.into_iter().find(|kind| kind.key() == key) {
+        Some(LogKind::RedisStream) => None,
+        Some(LogKind::JetStream | LogKind::Bucket) => Some(SubjectStream {
+            subjects: serde_json::from_value(fields.take("subjects"))
+                .map_err(|why| invalid(format!("'subjects': {why}")))?,
+            limits: serde_json::from_value(fields.take("limits")).map_err(|why| invalid(format!("'limits': {why}")))?,
+            note: fields.required("note")?,
+        }),
+        Some(LogKind::Topic | LogKind::Queue | LogKind::RabbitStream) | None => {
+            return Err(invalid(format!("'kind' must be redis_stream, jetstream_stream or bucket, not {key:.80}")));
+        }
+    };
+    Ok(StreamDeclaration { vhost, name, rules })
+}
+
+fn subjects_exchange(vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyError> {
+    if fields.required("name")? != SUBJECTS_EXCHANGE {
+        return Err(invalid(format!("{OWN_EXCHANGES} takes only {SUBJECTS_EXCHANGE}")));
+    }
+    Ok(Declaration::SubjectsExchange(vhost))
 }
 
 /// Whether a row is of something that the server makes by itself.

@@ -21,6 +21,8 @@ pub enum Kind {
     Vhost,
     Policy,
     Queue,
+    /// A Redis stream, a JetStream stream or a bucket.
+    Stream,
     Exchange,
     Binding,
     User,
@@ -37,6 +39,7 @@ impl Display for Kind {
             Self::Vhost => "vhost",
             Self::Policy => "policy",
             Self::Queue => "queue",
+            Self::Stream => "stream",
             Self::Exchange => "exchange",
             Self::Binding => "binding",
             Self::User => "user",

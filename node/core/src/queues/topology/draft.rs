@@ -8,9 +8,12 @@ use std::time::Duration;
 use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata};
 use model::controller::{Image, Terms, TopologyCommand, TopologyError};
 use model::level::Level;
+use model::named::Named;
 use tokio::time::{Instant, sleep};
 
-use super::{BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, TopologyFailure};
+use super::{
+    BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, StreamDeclaration, TopologyFailure,
+};
 use crate::access::{Caller, Forbidden, Run};
 use crate::base::Policies;
 use crate::cluster::random_topic_id;
@@ -32,7 +35,10 @@ pub enum Declaration {
     },
     Policy(PolicyDeclaration),
     Queue(QueueDeclaration),
+    Stream(StreamDeclaration),
     Exchange(ExchangeDeclaration),
+    /// The exchange `amq.nats` of a virtual host.
+    SubjectsExchange(String),
     Binding(BindingReport),
 }
 
@@ -58,6 +64,11 @@ impl Draft {
                 (TopologyChange::SetPolicy { policy: one.policy()?, name: one.name }, one.vhost)
             }
             Declaration::Queue(one) => (one.change()?, one.vhost),
+            Declaration::Stream(one) => match one.change(&self.image)? {
+                Some(change) => (change, one.vhost),
+                None => return Ok(None),
+            },
+            Declaration::SubjectsExchange(vhost) => (TopologyChange::AddSubjectsExchange, vhost),
             Declaration::Exchange(one) => {
                 (TopologyChange::DeclareExchange { spec: one.spec()?, name: one.name }, one.vhost)
             }
@@ -161,9 +172,12 @@ impl Queues {
                 Err(failure) => return Err(failure),
             }
         }
-        if let Some(new) = command.change.new_queue()
-            && let Some(queue) = self.queue(&command.vhost, &new.name)
-        {
+
+        let name = match &command.change {
+            TopologyChange::PutStream(Named(put)) => Some(&put.name),
+            other => other.new_queue().map(|new| &new.name),
+        };
+        if let Some(queue) = name.and_then(|name| self.queue(&command.vhost, name)) {
             let deadline = Instant::now() + LED_WITHIN;
             while self.leader(queue.partition_group).node.is_none() && Instant::now() < deadline {
                 sleep(LEADER_CHECK).await;

@@ -1,0 +1,95 @@
+//! Declares a stream as Redis or NATS would have made it, for imports and restores.
+//! Invariant: a declaration never changes a stream that exists, since a new limit could delete its messages.
+
+use model::controller::topology::{
+    BUCKET_PREFIX, DEFAULT_VHOST, LogKind, NewStream, Origin, PutStream, Queue, SubjectStream, TopologyChange,
+};
+use model::controller::{Image, TopologyError};
+use model::limits::ARGUMENT_BYTES_MAX;
+use model::named::Named;
+use model::stream::StreamLimits;
+use model::subject;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::random_topic_id;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamDeclaration {
+    pub vhost: String,
+    pub name: String,
+    /// `None` for a Redis stream. The version of the limits does not count.
+    pub rules: Option<SubjectStream>,
+}
+
+impl StreamDeclaration {
+    /// `None` for what neither Redis nor NATS has made.
+    pub fn of(image: &Image, queue: &Queue) -> Option<Self> {
+        let rules = match queue.kind() {
+            LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => return None,
+            LogKind::RedisStream => None,
+            LogKind::JetStream | LogKind::Bucket => Some(SubjectStream::clone(image.subject_stream(queue)?)),
+        };
+        Some(Self { vhost: queue.vhost.clone(), name: queue.name.clone(), rules })
+    }
+
+    pub fn kind(&self) -> LogKind {
+        match self.rules {
+            None => LogKind::RedisStream,
+            Some(_) if self.name.starts_with(BUCKET_PREFIX) => LogKind::Bucket,
+            Some(_) => LogKind::JetStream,
+        }
+    }
+
+    /// The change that makes the stream; `None` if `image` has the stream already.
+    pub(super) fn change(&self, image: &Image) -> Result<Option<TopologyChange>, TopologyError> {
+        self.check().map_err(TopologyError::Precondition)?;
+        if let Some(known) = image.topology.vhost(&self.vhost).and_then(|vhost| vhost.queue(&self.name)) {
+            return self.check_same(image, known).map(|()| None).map_err(TopologyError::Precondition);
+        }
+
+        let topic = random_topic_id();
+        Ok(Some(match self.rules.clone() {
+            None => TopologyChange::DeclareStream(NewStream::of_own_topic(&self.name, topic, Origin::Redis)),
+            Some(mut stream) => {
+                stream.limits.version = 1;
+                TopologyChange::PutStream(Named(PutStream { name: self.name.clone(), topic, stream }))
+            }
+        }))
+    }
+
+    /// Refuses what no client could have made.
+    fn check(&self) -> Result<(), String> {
+        let Some(rules) = &self.rules else {
+            let is_reachable = self.vhost == DEFAULT_VHOST;
+            return if is_reachable { Ok(()) } else { Err("a Redis stream belongs to the vhost '/'".to_owned()) };
+        };
+        if !subject::is_name(&self.name) {
+            return Err(format!("the name of a {} has no blank, '.', '*', '>', '/' or '\\'", self.kind()));
+        }
+
+        let StreamLimits { messages, bytes, per_key, age_ms, window_ms, is_indexed, .. } = rules.limits;
+        if [messages, bytes, per_key].contains(&Some(0)) || age_ms.is_some_and(|ms| ms <= 0) || window_ms <= 0 {
+            return Err("window_ms must be above 0, and the other limits above 0 or null".to_owned());
+        }
+        if per_key.is_some() && !is_indexed {
+            return Err("per_key needs is_indexed".to_owned());
+        }
+        if rules.note.len() > ARGUMENT_BYTES_MAX {
+            return Err(format!("a note may have {ARGUMENT_BYTES_MAX} bytes"));
+        }
+        rules.check_patterns()
+    }
+
+    /// Notes are not compared: they hold the time at which their stream was made.
+    fn check_same(&self, image: &Image, known: &Queue) -> Result<(), String> {
+        if known.kind() != self.kind() {
+            return Err(format!("'{}' is a {}, not a {}", self.name, known.kind(), self.kind()));
+        }
+        let Some((has, wants)) = image.subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
+        let limits = StreamLimits { version: has.limits.version, ..wants.limits };
+        if has.subjects != wants.subjects || has.limits != limits {
+            return Err(format!("'{}' has other subjects or limits: change them with a client of NATS", self.name));
+        }
+        Ok(())
+    }
+}
