@@ -6,6 +6,7 @@ mod batches;
 mod checkpoint;
 mod cursors;
 mod history;
+mod load;
 mod moved;
 mod read;
 mod reply;
@@ -197,6 +198,9 @@ impl PartitionMachine {
     }
 
     fn raise_log_start(&mut self, at: At, asked: i64, out: &mut Out) {
+        if self.stream.is_loading() {
+            return;
+        }
         let before = self.state.log_start;
         self.state.log_start = self.stream.move_start(before.max(asked), self.extent());
         check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");

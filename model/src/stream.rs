@@ -16,6 +16,7 @@ mod interest;
 mod key;
 mod leases;
 mod leasing;
+mod load;
 mod owners;
 mod record_sizes;
 mod records;
@@ -31,8 +32,11 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 pub use command::{
-    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Reply, Start, StreamRefusal, Take, Terms, Unsent, When,
+    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Outline, Reply, Start, StreamRefusal, Take, Terms,
+    Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -53,6 +57,7 @@ pub use sizes::Block;
 pub use upgrade::Upgraded;
 pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};
 
+use crate::cursor::Once;
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
 
@@ -78,6 +83,14 @@ pub struct StreamState {
     /// Set once the log has the rules of storage level 5.
     upgraded: Option<Upgraded>,
     touched: BTreeSet<Key>,
+}
+
+/// What a copied stream holds besides its records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contents {
+    pub rows: Vec<Row>,
+    /// The deduplication keys.
+    pub recent: Vec<Once>,
 }
 
 impl StreamState {

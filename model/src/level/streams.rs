@@ -7,8 +7,8 @@ use super::Level::{self, V4, V5};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
-    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, RetentionPolicy, Rules, StreamLimits,
-    Terms, Unsent, When,
+    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, RetentionPolicy, Rules,
+    StreamLimits, Terms, Unsent, When,
 };
 
 impl Batch {
@@ -24,7 +24,8 @@ impl Command {
             Self::Open { rules: Named(rules), .. } => rules.level(),
             Self::Change(_, change) => change.level(),
             Self::Keep(Named(limits)) => limits.level(),
-            Self::Upgrade | Self::Evict(_) => V5,
+            Self::Upgrade | Self::Evict(_) | Self::EndLoad(_) => V5,
+            Self::BeginLoad(Named(Outline { start: _, next: _, max_timestamp: _, max_timestamp_offset: _ })) => V5,
         }
     }
 }

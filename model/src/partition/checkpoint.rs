@@ -71,15 +71,7 @@ impl PartitionMachine {
     /// Takes a checkpoint after the last applied entry. Adds an index point there, so that readers can start at it once
     /// the earlier entries are purged.
     pub fn checkpoint(&mut self, leader_ts: i64, out: &mut Out) -> Checkpoint {
-        let State { applied_index, next_offset: base_offset, max_timestamp, log_bytes: position, .. } = self.state;
-        let point = Sparse { base_offset, index: applied_index + 1, max_timestamp, position };
-        // No live record lies between the two points, so the new point replaces the old one.
-        if let Some(same) = self.sparse.pop_back_if(|last| last.base_offset == base_offset) {
-            check!(same.index <= point.index, SparseOrdered, "{same:?} then {point:?}");
-            out.writes.push(Write::SparseGone(same.index));
-        }
-        self.sparse.push_back(point);
-        out.writes.push(Write::Sparse(point));
+        let point = self.index_end(self.state.applied_index, out);
         let mut rows = vec![Write::State(self.state), Write::Sparse(point)];
         rows.extend(self.epochs().map(Write::Epoch));
         if !planted::is(Bug::SnapshotWithoutProducers) {
@@ -93,6 +85,20 @@ impl PartitionMachine {
             |row: &Row| planted::is(Bug::CheckpointForgetsOwners) && matches!(row.key, Key::Cursor(_, Part::Owner(_)));
         rows.extend(self.stream.rows().filter(|row| !is_forgotten(row)).map(Write::Stream));
         Checkpoint { leader_ts, rows }
+    }
+
+    /// Adds an index point behind the entry at `index`, with which the log ends.
+    pub(super) fn index_end(&mut self, index: u64, out: &mut Out) -> Sparse {
+        let State { next_offset: base_offset, max_timestamp, log_bytes: position, .. } = self.state;
+        let point = Sparse { base_offset, index: index + 1, max_timestamp, position };
+        // No live record lies between the two points, so the new point replaces the old one.
+        if let Some(same) = self.sparse.pop_back_if(|last| last.base_offset == base_offset) {
+            check!(same.index <= point.index, SparseOrdered, "{same:?} then {point:?}");
+            out.writes.push(Write::SparseGone(same.index));
+        }
+        self.sparse.push_back(point);
+        out.writes.push(Write::Sparse(point));
+        point
     }
 
     fn clean_row(&self, missing: Option<u64>) -> Option<Write> {

@@ -78,6 +78,17 @@ impl Cursors {
         gone
     }
 
+    pub(super) fn recent_keys(&self) -> impl Iterator<Item = Once> + '_ {
+        self.recent.all()
+    }
+
+    pub(super) fn put_recent_keys(&mut self, keys: Vec<Once>, out: &mut Out) {
+        for once in keys {
+            self.recent.put(once);
+            out.writes.push(Write::Recent(once));
+        }
+    }
+
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.open.values_mut().for_each(|cursor| cursor.reserve(bytes));
     }

@@ -31,6 +31,9 @@ impl PartitionMachine {
         rows: &mut Vec<Row>,
         out: &mut Out,
     ) -> Result<stream::Reply, StreamRefusal> {
+        if self.stream.is_sealed_against(&command) {
+            return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
+        }
         let room = self.room();
         self.stream.make_room(&command, room, rows);
 
@@ -46,9 +49,6 @@ impl PartitionMachine {
                 0
             }
             Command::SetHead { head, checked } => self.stream.replace_head(head, checked, extent).map(|()| 0)?,
-            Command::Trim { .. } | Command::Remove(_) if self.stream.limits().is_sealed => {
-                return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
-            }
             Command::Trim { .. } if !self.stream.has_head() => return Err(StreamRefusal::NotOwnTopic),
             Command::Trim { before } if before > extent.next => return Err(ackset::AckSetRefusal::OutOfRange.into()),
             Command::Trim { before } => {
@@ -84,6 +84,8 @@ impl PartitionMachine {
                 self.raise_log_start(at, extent.start, out);
                 evicted
             }
+            Command::BeginLoad(Named(outline)) => self.begin_load(at, outline, out)?,
+            Command::EndLoad(contents) => self.end_load(at, contents, out)?,
         };
         Ok(stream::Reply::Changed(changed))
     }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConsumerConflict, Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
+use super::{ConsumerConflict, Contents, Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
 use crate::named::Named;
@@ -40,6 +40,19 @@ pub enum Command {
     Upgrade,
     /// Retention is about to drop these records from behind one that a cursor pins.
     Evict(Ranges),
+    /// Gives an unused stream the offsets of a copy, whose records follow as relocations. A repetition succeeds again.
+    BeginLoad(Named<Outline>),
+    /// Gives a loading stream the rest of its copy. A repetition changes nothing.
+    EndLoad(Contents),
+}
+
+/// The counters of a copied log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outline {
+    pub start: i64,
+    pub next: i64,
+    pub max_timestamp: i64,
+    pub max_timestamp_offset: i64,
 }
 
 /// A named cursor of a log. Numbers are reused; `generation` keeps a late command away from a successor.

@@ -77,6 +77,9 @@ impl StreamState {
         let was_filtered = self.filters_at_append();
         let before = std::mem::replace(&mut self.limits, limits);
         self.touched.insert(Key::Keeping);
+        if self.is_loading() {
+            return;
+        }
         if !was_filtered {
             self.note_unfiltered(extent.next);
         }
@@ -102,7 +105,7 @@ impl StreamState {
 
     /// Checks that the stream takes a record with this condition, and that the condition holds.
     pub(crate) fn check_condition(&self, condition: &Condition, extent: Extent) -> Result<(), UnmetCondition> {
-        if self.limits.is_sealed {
+        if self.limits.is_sealed || self.is_loading() {
             return Err(UnmetCondition::Sealed);
         }
         if self.limits.is_indexed && condition.key.is_none() {

@@ -2,6 +2,7 @@
 //! rows and checkpoints, and at their bounds.
 
 mod leases;
+mod load;
 mod naive;
 mod retention;
 mod unsent;

@@ -20,11 +20,18 @@ pub struct Upgraded {
     /// Below this offset, an interest stream may hold records that a cursor's filter has not seen.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unfiltered_below: i64,
+    /// A restore fills the log, which meanwhile takes no other change and deletes nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_loading: bool,
 }
 
 impl StreamState {
     pub fn is_upgraded(&self) -> bool {
         self.upgraded.is_some()
+    }
+
+    pub fn is_loading(&self) -> bool {
+        self.upgraded.is_some_and(|upgraded| upgraded.is_loading)
     }
 
     pub(crate) fn upgrade(&mut self, extent: Extent) {

@@ -26,6 +26,7 @@ mod problem;
 mod queue_cursor;
 mod queues;
 mod records;
+mod restores;
 mod routes;
 mod security;
 mod send;

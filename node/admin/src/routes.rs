@@ -1,6 +1,7 @@
 //! Every route of the admin port, in the group of what it needs. What is served is what is documented.
 //! Invariant: a route is registered only in a group, so none lacks its role.
 
+use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::get;
@@ -17,7 +18,7 @@ use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
 use super::{
-    named_cursors, operations, queue_cursor, queues, records, security, send, status, topics, topology, users,
+    named_cursors, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology, users,
 };
 
 type Group = OpenApiRouter<Rooms>;
@@ -67,7 +68,7 @@ fn groups() -> [(RequiredAccess, Group); 8] {
         (RequiredAccess::READ_MESSAGES, reading_messages()),
         (RequiredAccess::SEND_MESSAGES, sending_messages()),
         (RequiredAccess::OPERATE, operating()),
-        (RequiredAccess::new(Role::Admin, AccessKind::Change), Group::new().routes(routes!(backups::pause))),
+        (RequiredAccess::new(Role::Admin, AccessKind::Change), beginning_copies()),
         (RequiredAccess::new(Role::Admin, AccessKind::Use), backing_up()),
         (RequiredAccess::SEE_SECURITY, seeing_security()),
         (RequiredAccess::ADMINISTER, administering()),
@@ -177,8 +178,14 @@ fn operating() -> Group {
         .routes(routes!(operations::steer))
 }
 
+fn beginning_copies() -> Group {
+    Group::new().routes(routes!(backups::pause)).routes(routes!(restores::begin))
+}
+
 fn backing_up() -> Group {
     Group::new()
+        .routes(routes!(restores::step))
+        .route_layer(DefaultBodyLimit::max(restores::STEP_BYTES_MAX))
         .routes(routes!(backups::resume))
         .routes(routes!(backups::stand_in))
         .routes(routes!(backups::read))

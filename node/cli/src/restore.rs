@@ -19,7 +19,7 @@ use node_core::seams::{Clock, EngineFactory, Rocks, SystemClock};
 use rustix::fs::Mode;
 use serde_json::json;
 
-use super::{Bootstrap, Output, output, terminal};
+use super::{Admin, Bootstrap, Output, output, terminal};
 
 /// What expires within this time counts as expired, since the new cluster takes a while to start.
 const SOON_MS: i64 = 3_600_000;
@@ -33,10 +33,10 @@ pub struct Options {
     /// Where to put the data folders node-1, node-2 and so on
     #[arg(required_unless_present_any = ["dry_run", "topic"])]
     into: Option<PathBuf>,
-    /// Bring only this topic's records into the running cluster at --bootstrap, as a new topic
+    /// Bring only this topic, Redis stream, JetStream stream or bucket into the running cluster, as a new one
     #[arg(long, value_name = "NAME", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     pub topic: Option<String>,
-    /// Name of the new topic, which must be free [default: as in the backup]
+    /// Name of the new topic or stream, which must be free [default: as in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "topic")]
     #[arg(conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     new_name: Option<String>,
@@ -60,6 +60,8 @@ pub struct Options {
     dry_run: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
+    #[command(flatten)]
+    admin: Admin,
     #[command(flatten)]
     output: Output,
 }

@@ -37,7 +37,7 @@ use crate::log::Log;
 
 pub use crate::peer::cursors::{CursorBound, CursorFigures, CursorMessage, CursorMessageState, ReachedBound};
 pub use crate::peer::streams::{
-    ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, PendingQuery, PullError, RangeBound,
+    ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, LoadStep, PendingQuery, PullError, RangeBound,
     ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest, TrimStrategy,
 };
 pub use named::gateway::handover::Handover;

@@ -10,6 +10,7 @@ mod peek;
 pub mod publication;
 mod redrive;
 pub mod replies;
+mod restore;
 mod rules;
 mod streams;
 mod topology;
@@ -35,6 +36,7 @@ pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;
 pub use redrive::Redriven;
+pub use restore::{NotRestored, RestorePlan, RestoreRequest};
 pub use rules::Rules;
 pub use streams::KeyError;
 pub use topology::{

@@ -153,7 +153,10 @@ async fn an_import_outlives_its_client_and_a_second_one_proposes_nothing() {
 #[tokio::test]
 async fn the_streams_of_redis_and_nats_keep_their_kind_and_stay_out_of_the_lists_of_rabbitmq() {
     let limits = json!({ "messages": 5, "per_key": 1, "is_indexed": true, "window_ms": 120_000 });
-    let of_nats = |name: &str, kind: &str, subject: &str| json!({ "name": name, "kind": kind, "subjects": [subject], "limits": limits, "note": "{}" });
+    let of_nats = |name: &str, kind: &str, subject: &str| {
+        let subjects = [subject];
+        json!({ "name": name, "kind": kind, "subjects": subjects, "limits": limits, "note": "{}" })
+    };
     let document = json!({
         "queues": [{ "name": "audit" }],
         "bindings": [{ "source": "amq.topic", "destination": "audit" }],

@@ -60,6 +60,11 @@ impl<R: BufRead + Seek> Replay<R> {
         Ok(replay)
     }
 
+    /// The partition after the copy's last entry.
+    pub fn machine(&self) -> &PartitionMachine {
+        &self.machine
+    }
+
     pub fn log_start(&self) -> i64 {
         self.machine.log_start()
     }

@@ -37,6 +37,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-eviction", upgraded::eviction),
     ("5/log-interest", upgraded::interest),
     ("5/log-unsent", cursors::unsent),
+    ("5/log-load", upgraded::load),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -68,6 +69,8 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Keep(_),
             Command::Upgrade,
             Command::Evict(_),
+            Command::BeginLoad(_),
+            Command::EndLoad(_),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),

@@ -1,12 +1,13 @@
 //! The commands and rows of streams and named cursors.
 
+use model::cursor::Once;
 use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
-    Batch, Block, Change, Claim, Command, Consumer, Count, CursorRef, Delivered, Discard, Head, Id, Identity, Indexed,
-    Key, Lease, LeaseVerdict, Leases, OrderedBy, Owner, Part, Position, Progress, Receipt, RecordSize, RetentionPolicy,
-    Row, Rules, Run, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
+    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, Identity,
+    Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, Owner, Part, Position, Progress, Receipt,
+    RecordSize, RetentionPolicy, Row, Rules, Run, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -72,6 +73,8 @@ fn commands() {
     check("4/stream-commands", |golden| {
         pin(golden, "Batch", &Batch(vec![Command::Begin, Command::Begin]));
         let keep = |discard, retention| Command::Keep(Named(limits(discard, retention)));
+        let outline = Outline { start: 5, next: 301, max_timestamp: NOW, max_timestamp_offset: 300 };
+        let rows = vec![Row { key: Key::Head, value: Some(Value::Head(HEAD)) }];
         variants!(golden, Command {
             Begin: Command::Begin;
             SetHead: Command::SetHead { head: HEAD, checked: 300 };
@@ -82,6 +85,8 @@ fn commands() {
             Keep: keep(Discard::Old, RetentionPolicy::Limits), keep(Discard::New, RetentionPolicy::WorkQueue), keep(Discard::NewPerKey, RetentionPolicy::Interest);
             Upgrade: Command::Upgrade;
             Evict: Command::Evict(Ranges::of([(5, 300)]));
+            BeginLoad: Command::BeginLoad(Named(outline));
+            EndLoad: Command::EndLoad(Contents { rows, recent: vec![Once { until: NOW, key: 3 }] });
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
@@ -145,7 +150,8 @@ fn values() {
     check("4/stream-values", |golden| {
         let identity = Identity { name: name(), generation: 70_000, token: TOKEN, rules: rules(OrderedBy::Key) };
         let owner = Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 };
-        let upgraded = Upgraded { from: 300, stale_below: 301, surplus_from: Some(302), unfiltered_below: 303 };
+        let upgraded =
+            Upgraded { from: 300, stale_below: 301, surplus_from: Some(302), unfiltered_below: 303, is_loading: false };
         variants!(golden, Value {
             Head: Value::Head(HEAD);
             Run: Value::Run(Run { first: AT, is_stamped: true });
@@ -163,7 +169,7 @@ fn values() {
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
             Upgraded: Value::Upgraded(Named(Upgraded { from: 300, ..Upgraded::default() })),
-                Value::Upgraded(Named(upgraded));
+                Value::Upgraded(Named(upgraded)), Value::Upgraded(Named(Upgraded { is_loading: true, ..upgraded }));
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
         });
     });

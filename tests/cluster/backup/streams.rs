@@ -1,8 +1,10 @@
-//! A restore has the streams of Redis' clients, with their groups and pending entries.
+//! A restore has the streams of Redis' and NATS' clients, with their ids, consumers and pending messages.
 
+use harness::nats::{Message, Nats};
 use harness::{Servers, redis};
+use serde_json::{Value, json};
 
-use super::{ok, started};
+use super::{ok, run, started};
 use crate::together;
 
 const FILL: &str = "XADD shop:eu 5-1 item book; XADD shop:eu 5-2 item lamp; XADD shop:eu * item desk; \
@@ -24,6 +26,21 @@ fn a_restore_has_streams_groups_and_pending_entries() {
     let restored = Servers::new(1, &[]).with_redis();
     ok(&source, &format!("restore copy {}", restored.home.path().display()), "");
     let restored = started(restored);
+    assert_goes_on(&restored, &shown);
+
+    let elsewhere =
+        run(&source, &format!("restore copy --topic shop:eu --as plain --admin {}", restored.nodes[0].admin()), "");
+    assert!(elsewhere.code == 0 && elsewhere.errors.contains("returns as a plain topic"), "{}", elsewhere.errors);
+    let taken = run(&source, "restore copy --topic shop:eu", "");
+    assert!(taken.code == 1 && taken.errors.contains("--as NAME"), "{}", taken.errors);
+
+    redis::run(source.nodes[0].redis(), "DEL shop:eu");
+    ok(&source, "restore copy --topic shop:eu --dry-run", "");
+    ok(&source, "restore copy --topic shop:eu", "");
+    assert_goes_on(&source, &shown);
+}
+
+fn assert_goes_on(restored: &Servers, shown: &str) {
     let run = |commands| redis::run(restored.nodes[0].redis(), commands);
     assert_eq!(run(SHOW), shown);
 
@@ -35,4 +52,55 @@ fn a_restore_has_streams_groups_and_pending_entries() {
     assert_eq!(items(run("XREADGROUP GROUP workers ann STREAMS shop:eu 0")), ["desk", "sofa"]);
     assert_eq!(items(run("XREADGROUP GROUP workers ann STREAMS shop:eu >")), ["rug", "vase", "bed"]);
     assert_eq!(items(run("XREADGROUP GROUP late ann STREAMS shop:eu >")), ["bed"]);
+}
+
+#[test]
+fn a_jetstream_stream_returns_with_sequences_consumers_and_the_config_in_force() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]).with_nats());
+    let mut nats = Nats::anonymous(source.nodes[0].nats()).unwrap();
+    let config = json!({ "subjects": ["shop.*"], "max_msgs_per_subject": 1, "max_age": 86_400_000_000_000_u64 });
+    nats.ask("STREAM.CREATE.SHOP", &config);
+    for subject in ["shop.a", "shop.b", "shop.c", "shop.a", "shop.c"] {
+        publish(&mut nats, subject);
+    }
+    let consumer = json!({ "durable_name": "billing", "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64 });
+    nats.ask("CONSUMER.CREATE.SHOP.billing", &json!({ "stream_name": "SHOP", "config": consumer }));
+    assert_eq!(pull(&mut nats, "SHOP"), "shop.b");
+    let before = shown(&mut nats, "SHOP");
+    ok(&source, "backup copy", "");
+
+    let copied = run(&source, "restore copy --topic SHOP --as COPY --keep-expired", "");
+    assert!(copied.code == 0 && copied.errors.contains("COPY does not listen to shop.*"), "{}", copied.errors);
+    let mut expected = before.clone();
+    expected["config"]["name"] = "COPY".into();
+    expected["config"]["max_age"] = 0.into();
+    expected["config"].as_object_mut().unwrap().remove("subjects");
+    assert_eq!(shown(&mut nats, "COPY"), expected);
+
+    nats.ask("STREAM.DELETE.SHOP", &json!({}));
+    ok(&source, "restore copy --topic SHOP", "");
+    assert_eq!(shown(&mut nats, "SHOP"), before);
+    assert_eq!(publish(&mut nats, "shop.a")["seq"], 6);
+    assert_eq!([(); 2].map(|()| pull(&mut nats, "SHOP")), ["shop.c", "shop.a"]);
+}
+
+fn publish(nats: &mut Nats, subject: &str) -> Value {
+    nats.request(Message::new(subject, "sold")).unwrap().json()
+}
+
+/// The subject of the consumer's next message, which stays pending.
+fn pull(nats: &mut Nats, stream: &str) -> String {
+    let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.billing");
+    nats.request(Message::new(&subject, r#"{"batch": 1}"#)).unwrap().subject
+}
+
+fn shown(nats: &mut Nats, name: &str) -> Value {
+    let stream = nats.ask(&format!("STREAM.INFO.{name}"), &json!({}));
+    let consumer = nats.ask(&format!("CONSUMER.INFO.{name}.billing"), &json!({}));
+    let newest = nats.ask(&format!("STREAM.MSG.GET.{name}"), &json!({ "last_by_subj": "shop.a" }));
+    json!({
+        "config": stream["config"], "state": stream["state"], "newest": newest["message"],
+        "consumer": [consumer["config"], consumer["delivered"]["stream_seq"], consumer["num_ack_pending"]],
+    })
 }

@@ -2,6 +2,8 @@
 //! Invariants: no existing topic is written to; each record is written once, to its partition, in its order; the new
 //! topic stamps and deletes nothing until all records are there.
 
+mod stream;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
+use node_core::queues::StreamDeclaration;
 use node_core::seams::{Clock, SystemClock};
 use serde_json::json;
 use wire::compression::Compression;
@@ -60,15 +63,17 @@ struct Target {
 
 pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
     let saved = Saved::open(BackupFolder(options.backup.clone()), name)?;
-    let target = Target::plan(options, &saved).await?;
     verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
-
-    let mut expired = None;
-    if !options.keep_expired {
-        let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
-        expired = saved.folder.expired(&saved.manifest, &saved.image, &saved.topic, soon_ms)?;
+    let queue = saved.image.queue_of_topic(saved.topic.id);
+    if let Some(declaration) = queue.and_then(|queue| StreamDeclaration::of(&saved.image, queue))
+        && Box::pin(stream::run(options, &saved, declaration)).await?
+    {
+        return Ok(ExitCode::SUCCESS);
     }
-    warn(&saved, &target, expired.as_ref());
+
+    let target = Target::plan(options, &saved).await?;
+    let expired = saved.expired(options, &target.name)?;
+    warn(&saved, &target);
 
     let time = &saved.manifest.time;
     let left_out = saved.left_out();
@@ -90,15 +95,7 @@ pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
 }
 
 /// Says before the first record what will differ from the topic in the backup.
-fn warn(saved: &Saved, target: &Target, expired: Option<&ExpiredRecords>) {
-    if let Some(ExpiredRecords { retention_ms, records, .. }) = expired {
-        output::warn(format!(
-            "topic {} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
-             --keep-expired keeps them",
-            target.name,
-            output::counted(*records, "record")
-        ));
-    }
+fn warn(saved: &Saved, target: &Target) {
     if let Some(queue) = saved.image.queue_of_topic(saved.topic.id) {
         output::warn(format!(
             "the topic held queue {}; its messages return as records, settled ones too, but not the queue",
@@ -116,12 +113,13 @@ impl Saved {
         verify(&folder, &manifest, |group| group == GroupId::CONTROLLER)?;
         let image = ControllerMachine::restore(folder.controller()?.1).image();
 
-        let Some(topic) = image.topic(name).cloned() else {
-            let queue = image.topology.vhosts.values().find_map(|vhost| vhost.queue(name));
-            match queue.and_then(|queue| image.topic_by_id(queue.topic)) {
-                Some(topic) => bail!("the backup has no topic {name}; the queue of that name is in {}", topic.name),
-                None => bail!("the backup has no topic {name}; its manifest.json names all partitions"),
-            }
+        let queue = image.topology.vhosts.values().find_map(|vhost| vhost.queue(name));
+        let is_stream = queue.is_some_and(|queue| StreamDeclaration::of(&image, queue).is_some());
+        let topic = match (image.topic(name), queue.and_then(|queue| image.topic_by_id(queue.topic))) {
+            (Some(topic), _) => topic.clone(),
+            (None, Some(topic)) if is_stream => topic.clone(),
+            (None, Some(topic)) => bail!("the backup has no topic {name}; the queue of that name is in {}", topic.name),
+            (None, None) => bail!("the backup has no topic {name}; its manifest.json names all partitions"),
         };
         ensure!(!topic.is_internal(), "topic {name} is internal, and returns only with the whole cluster");
 
@@ -140,6 +138,23 @@ impl Saved {
     /// Whether `group` is a partition of the topic.
     fn has(&self, group: GroupId) -> bool {
         self.image.partition_of_group(group).is_some_and(|(topic, _)| topic.id == self.topic.id)
+    }
+
+    /// Finds the records that retention would delete from the topic `name`, and warns of them.
+    fn expired(&self, options: &Options, name: &str) -> anyhow::Result<Option<ExpiredRecords>> {
+        if options.keep_expired {
+            return Ok(None);
+        }
+        let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+        let expired = self.folder.expired(&self.manifest, &self.image, &self.topic, soon_ms)?;
+        if let Some(ExpiredRecords { retention_ms, records, .. }) = &expired {
+            output::warn(format!(
+                "topic {name} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
+                 --keep-expired keeps them",
+                output::counted(*records, "record")
+            ));
+        }
+        Ok(expired)
     }
 
     fn left_out(&self) -> BTreeMap<&GroupId, &LeftOut> {

@@ -59,7 +59,7 @@ impl Cursors {
     /// A partition without a queue gets its loop on demand, and takes nothing that is meant for a queue.
     fn handle_for(&self, group: GroupId, request: &Request) -> Option<Arc<Handle>> {
         let needs_queue = match request {
-            Request::Stream(_) | Request::Append(_) => false,
+            Request::Stream(_) | Request::Append(_) | Request::Load => false,
             Request::Letters(letters) => letters.iter().any(|letter| letter.source.queue == super::CURSOR),
             _ => true,
         };
@@ -91,6 +91,7 @@ impl Cursors {
                     Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
                 }
             }),
+            Request::Load => bare(async move { Response::Stream(cursors.load_here(&handle, parts).await) }),
             Request::Count if handle.queue.is_stream() => {
                 let stats = handle.stats(self.queue_now());
                 let response = stats.map_or(Response::NotHere, |stats| Response::Counted(stats.counts));

@@ -78,6 +78,7 @@ fn requests() {
             Append: Request::Append(ids.map(|id| (OPTIONS, id)).into()),
                 Request::Append(vec![(OPTIONS, Some(trimming))]);
             Stream: Request::Stream(Call::Describe);
+            Load: Request::Load;
         });
         variants!(golden, SeekTo {
             Start: SeekTo::Start;

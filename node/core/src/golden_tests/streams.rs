@@ -2,15 +2,16 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerConflict, ConsumerView, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView,
-    Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms, UnmetCondition, Unsent, Usage,
+    Claimed, ConsumerConflict, ConsumerView, Contents, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView,
+    NamedCursorView, Outline, Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms,
+    UnmetCondition, Unsent, Usage,
 };
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, CursorCall, CursorStart, Delivery, Leased, Outcome, Packed,
-    PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest,
-    TrimStrategy,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, CursorCall, CursorStart, Delivery, Leased, LoadStep,
+    Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, TakeRequest,
+    TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
@@ -170,6 +171,18 @@ fn outcomes() {
             KeysMax: UnmetCondition::KeysMax;
             NeedsKey: UnmetCondition::NeedsKey;
             Sealed: UnmetCondition::Sealed;
+        });
+    });
+}
+
+#[test]
+fn load_steps() {
+    check("18/load-steps", |golden| {
+        let outline = Outline { start: 5, next: 301, max_timestamp: NOW, max_timestamp_offset: 300 };
+        variants!(golden, LoadStep {
+            Begin: LoadStep::Begin(Named(outline));
+            Records: LoadStep::Records(vec![vec![1, 2, 3]]);
+            End: LoadStep::End(Contents::default());
         });
     });
 }

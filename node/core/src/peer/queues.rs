@@ -68,6 +68,8 @@ pub enum Request {
     Append(Vec<(PublishOptions, Option<WantedId>)>),
     /// Gateway to leader, from storage level 4 on.
     Stream(Call),
+    /// Gateway to leader, from storage level 5 on: the only part is an encoded `streams::LoadStep`.
+    Load,
 }
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.

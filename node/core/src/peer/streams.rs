@@ -6,8 +6,8 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
-    Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Position, Receipt, Rules, StreamRefusal, StreamView,
-    Terms, Unsent, Usage,
+    Claimed, ConsumerView, Contents, Count, Id, NamedCursorView, Outline, Pending, Position, Receipt, Rules,
+    StreamRefusal, StreamView, Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +91,15 @@ pub enum CursorCall {
     },
     /// From storage level 5 on.
     GiveBack(Named<Unsent>),
+}
+
+/// A step of filling a stream from a backup. Each may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoadStep {
+    Begin(Named<Outline>),
+    /// Ascending batches, each with its base offset in its header.
+    Records(Vec<Vec<u8>>),
+    End(Contents),
 }
 
 /// A place between two records.

@@ -1,10 +1,15 @@
 //! The golden logs about the rules that a log has from its upgrade on (ADR 027).
 
 use model::command::Payload;
+use model::cursor::Once;
 use model::cursor::ackset::Ranges;
 use model::named::Named;
-use model::record::{keyed_batch, sample_batch, sample_facts};
-use model::stream::{Change, Command, Discard, Leases, RetentionPolicy, Rules, StreamLimits};
+use model::partition::{MovedBatch, Relocation};
+use model::record::{NO_HORIZON, keyed_batch, sample_batch, sample_facts, thinned_batch};
+use model::stream::{
+    Change, Command, Contents, Discard, Head, Id, Key, Leases, Outline, RetentionPolicy, Row, Rules, StreamLimits,
+    Value,
+};
 
 use super::appends::put;
 use super::cursors::open;
@@ -113,4 +118,18 @@ pub(super) fn interest(log: &mut Log<'_>) {
     log.set_limits(limits);
     publish(log, &["no subject"]);
     log.produce(2);
+}
+
+pub(super) fn load(log: &mut Log<'_>) {
+    let outline = Outline { start: 5, next: 9, max_timestamp: log.now_ms, max_timestamp_offset: 5 };
+    log.commands([Command::Begin, Command::BeginLoad(Named(outline))]);
+    let batch = MovedBatch { bytes: thinned_batch(&sample_facts(4, log.now_ms), 5, 1, 7), horizon_ms: NO_HORIZON };
+    log.apply(Relocation { after: 0, from: 5, to: 9, batches: vec![batch] }.payload(log.now_ms));
+    log.set_limits(StreamLimits { messages: Some(2), ..StreamLimits::default() });
+    log.produce(1);
+
+    let head = Head { last: Id { ms: 0, seq: 9 }, last_removed: Id::ZERO, added_before: 3 };
+    let rows = vec![Row { key: Key::Head, value: Some(Value::Head(head)) }];
+    log.commands([Command::EndLoad(Contents { rows, recent: vec![Once { until: log.now_ms + 1, key: 3 }] })]);
+    log.produce(1);
 }

@@ -246,6 +246,13 @@ impl Cursors {
         self.change(stream, Call::SetLast(last)).await.map(drop)
     }
 
+    /// Takes one step of filling a stream from a backup. `step` is an encoded [`LoadStep`](crate::cursors::LoadStep).
+    pub async fn load(&self, stream: &Permit<Write, StreamHandle>, step: Bytes) -> Result<(), StreamError> {
+        self.image.borrow().require(Level::V5)?;
+        self.check_disks(stream)?;
+        self.request(stream, Request::Load, vec![step]).await.map(drop)
+    }
+
     async fn page(&self, stream: &StreamHandle, call: Call) -> Result<Page, StreamError> {
         match self.call(stream, call).await? {
             (Outcome::Page(packed), parts) => Ok(Page::unpack(packed, &parts)),
@@ -261,9 +268,22 @@ impl Cursors {
         }
     }
 
-    async fn call(&self, stream: &StreamHandle, call: Call) -> Result<(Outcome, Vec<Bytes>), StreamError> {
+    fn call(
+        &self,
+        stream: &StreamHandle,
+        call: Call,
+    ) -> impl Future<Output = Result<(Outcome, Vec<Bytes>), StreamError>> {
+        self.request(stream, Request::Stream(call), Vec::new())
+    }
+
+    async fn request(
+        &self,
+        stream: &StreamHandle,
+        request: Request,
+        parts: Vec<Bytes>,
+    ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         self.image.borrow().require(Level::V4)?;
-        if call.has_long_name() {
+        if matches!(&request, Request::Stream(call) if call.has_long_name()) {
             return Err(StreamRefusal::LongName.into());
         }
 
@@ -271,7 +291,7 @@ impl Cursors {
         let mut pauses = BACKOFF;
         while Instant::now() < until {
             if let Some(leader) = self.router.leader(stream.group()).node {
-                let answer = self.send_request(leader, stream.group(), Request::Stream(call.clone()), Vec::new());
+                let answer = self.send_request(leader, stream.group(), request.clone(), parts.clone());
                 match timeout(ATTEMPT, answer).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {

@@ -4,6 +4,7 @@ pub(in crate::cursors) mod cache;
 mod cursor;
 pub(in crate::cursors) mod jobs;
 mod leases;
+mod load;
 mod locate;
 pub(in crate::cursors) mod maintenance;
 mod ordered;
@@ -19,7 +20,7 @@ use model::controller::topology::LogOperation;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Command, Head, IdRefusal, Reply, Rules, StreamRefusal, Usage};
+use model::stream::{Command, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage};
 use tokio::time::timeout;
 
 use crate::cursors::{
@@ -116,6 +117,13 @@ impl Cursors {
         if !handle.is_open() {
             return Err(CallError::Retry);
         }
+        // A loading log still has its removed records, and lacks others.
+        let reads = matches!(call, Call::Read(_) | Call::Fetch(_) | Call::Search(..));
+        if reads && handle.machine(|machine| machine.stream().is_loading())? {
+            handle.confirm().await?;
+            return Err(StreamRefusal::Id(UnmetCondition::Sealed.into()).into());
+        }
+
         let outcome = match call {
             Call::Read(span) => return self.read_here(handle, span).await.map(packed),
             Call::Fetch(offsets) => return self.fetch_here(handle, &offsets).await.map(packed),

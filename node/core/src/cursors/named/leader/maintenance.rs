@@ -195,7 +195,8 @@ impl Cursors {
     /// Returns when the oldest record that stays will be too old.
     pub(super) async fn trim_by_age(&self, handle: &Handle) -> Result<Duration> {
         let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.limits.age_ms);
-        let Some(age_ms) = age_ms else { return Ok(PAUSE_MAX) };
+        let is_loading = handle.machine(|machine| machine.stream().is_loading())?;
+        let Some(age_ms) = age_ms.filter(|_| !is_loading) else { return Ok(PAUSE_MAX) };
         let start = handle.machine(|machine| machine.log_start())?;
         let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, start).await.map_err(|_| CallError::Retry)? else {
             return Ok(PAUSE_MAX);

@@ -68,7 +68,9 @@ impl Windows {
             | Command::Open { .. }
             | Command::Keep(_)
             | Command::Upgrade
-            | Command::Evict(_) => {}
+            | Command::Evict(_)
+            | Command::BeginLoad(_)
+            | Command::EndLoad(_) => {}
         }
     }
 

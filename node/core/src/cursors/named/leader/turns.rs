@@ -106,7 +106,10 @@ impl Cursors {
 
         commands.iter().for_each(|command| windows.expect(handle, command));
         let changes_maintenance = |command: &Command| {
-            matches!(command, Command::Open { .. } | Command::Change(_, Change::Close | Change::Configure(_)))
+            matches!(
+                command,
+                Command::Open { .. } | Command::EndLoad(_) | Command::Change(_, Change::Close | Change::Configure(_))
+            )
         };
         let needs_maintenance = commands.iter().any(changes_maintenance);
         let Some(replies) = self.propose(handle, commands).await else { return windows.clear() };

@@ -1,0 +1,61 @@
+//! Fills an unused stream from a copy, with the copy's offsets (ADR 018). The log begins as one that compaction has
+//! emptied, relocations bring its records, and one command brings the rest.
+//! Invariant: between the two commands the log takes no append, and its start stays.
+
+use super::{Out, PartitionMachine, State, Write};
+use crate::apply::At;
+use crate::cursor::ackset::AckSetRefusal;
+use crate::stream::{Contents, Extent, Outline, StreamRefusal, UnmetCondition};
+
+impl PartitionMachine {
+    pub fn outline(&self) -> Outline {
+        let State { log_start: start, next_offset: next, max_timestamp, max_timestamp_offset, .. } = self.state;
+        Outline { start, next, max_timestamp, max_timestamp_offset }
+    }
+
+    pub fn contents(&self) -> Contents {
+        Contents { rows: self.stream.copied_rows(), recent: self.cursors.recent_keys().collect() }
+    }
+
+    pub(super) fn begin_load(&mut self, at: At, outline: Outline, out: &mut Out) -> Result<u64, StreamRefusal> {
+        if self.stream.is_loading() && self.outline() == outline {
+            return Ok(0);
+        }
+        if !self.stream.has_head() || self.cursors().next().is_some() {
+            return Err(StreamRefusal::NotOwnTopic);
+        }
+        if self.state.next_offset > 0 || self.stream.cursor_count() > 0 || self.stream.is_loading() {
+            return Err(StreamRefusal::Id(UnmetCondition::Unexpected(self.state.next_offset).into()));
+        }
+        let Outline { start, next, max_timestamp, max_timestamp_offset } = outline;
+        if !(0..=next).contains(&start) {
+            return Err(AckSetRefusal::OutOfRange.into());
+        }
+
+        self.state = State { next_offset: next, max_timestamp, max_timestamp_offset, ..self.state };
+        self.moved.clean.end = next;
+        out.writes.push(Write::Clean(self.moved.clean));
+        self.index_end(at.index, out);
+        self.raise_log_start(at, start, out);
+        self.stream.begin_load(Extent { start, next });
+        Ok(1)
+    }
+
+    pub(super) fn end_load(&mut self, at: At, contents: Contents, out: &mut Out) -> Result<u64, StreamRefusal> {
+        if !self.stream.is_loading() {
+            return Ok(0);
+        }
+        let extent = self.extent();
+        if !self.stream.end_load(contents.rows, extent) {
+            return Err(AckSetRefusal::OutOfRange.into());
+        }
+        out.writes.extend(self.stream.rows().map(Write::Stream));
+        self.cursors.put_recent_keys(contents.recent, out);
+
+        // Retention by size takes relocated records for a part of the appended bytes.
+        self.state.log_bytes = self.state.log_bytes.saturating_add(self.moved.bytes());
+        self.index_end(at.index, out);
+        self.trim_to_rules(at, out);
+        Ok(1)
+    }
+}

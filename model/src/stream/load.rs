@@ -1,0 +1,59 @@
+//! Moves the state of a stream into another log that has the same offsets (`partition/load`).
+//! Invariant: what names the entries, bytes or dead-letter targets of the copied log stays behind.
+
+use super::{Command, Extent, Key, Part, Restored, Row, StreamState, Value};
+use crate::cursor::ackset;
+
+impl StreamState {
+    /// Whether the stream's rules, or a restore, forbid this command.
+    pub(crate) fn is_sealed_against(&self, command: &Command) -> bool {
+        match command {
+            Command::Trim { .. } | Command::Remove(_) => self.limits.is_sealed || self.is_loading(),
+            Command::SetHead { .. } | Command::Open { .. } | Command::Change(..) | Command::Evict(_) => {
+                self.is_loading()
+            }
+            Command::Begin | Command::Keep(_) | Command::Upgrade | Command::BeginLoad(_) | Command::EndLoad(_) => false,
+        }
+    }
+
+    /// The rows for another log. There, the dead letters that have yet to leave get their targets and numbers anew.
+    pub(crate) fn copied_rows(&self) -> Vec<Row> {
+        let is_of_this_log =
+            |row: &Row| matches!(row.key, Key::Cost | Key::Sample(_) | Key::Cursor(_, Part::Set(ackset::Key::Last(_))));
+        let mut rows: Vec<Row> = self.rows().filter(|row| !is_of_this_log(row)).collect();
+        for row in &mut rows {
+            if let Some(Value::Set(ackset::Value::Dead(dead))) = &mut row.value {
+                dead.letters = None;
+            }
+        }
+        rows
+    }
+
+    pub(crate) fn begin_load(&mut self, extent: Extent) {
+        self.upgrade(extent);
+        self.change_upgraded(|upgraded| upgraded.is_loading = true);
+    }
+
+    /// Becomes the copied stream, under this stream's limits. Returns false, and changes nothing, if the rows do not
+    /// fit the log.
+    pub(crate) fn end_load(&mut self, rows: Vec<Row>, extent: Extent) -> bool {
+        let mut restored = Restored::default();
+        for row in rows {
+            restored.put(row);
+        }
+        let Some(copy) = restored.finish().ok().filter(|copy| copy.fits(extent)) else { return false };
+
+        let before = std::mem::replace(self, copy);
+        self.cost = before.cost;
+        self.touched.extend(before.touched);
+        self.begin(extent);
+        self.upgrade(extent);
+        self.change_upgraded(|upgraded| upgraded.is_loading = false);
+
+        // The versions of two streams do not compare.
+        self.limits.version = 0;
+        self.keep(before.limits, extent);
+        self.limits = before.limits;
+        true
+    }
+}

@@ -1,0 +1,74 @@
+//! The steps by which `flotilla restore --topic` brings back a Redis stream, a JetStream stream or a bucket.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use model::TopicId;
+use model::limits::ENTRY_BYTES_MAX;
+use node_core::access::Caller;
+use node_core::cursors::StreamError;
+use node_core::queues::{NotRestored, RestoreRequest};
+use node_core::rooms::Rooms;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use super::problem::{InBody, InPath, Problem};
+
+/// The last step holds all of a stream but its records, in base64.
+pub const STEP_BYTES_MAX: usize = ENTRY_BYTES_MAX;
+
+/// A part of a stream in a backup.
+#[derive(Deserialize, ToSchema)]
+pub struct RestoreStep {
+    /// The part as `flotilla restore` encodes it, in base64.
+    step: String,
+}
+
+impl From<NotRestored> for Problem {
+    fn from(why: NotRestored) -> Self {
+        let detail = why.to_string();
+        match why {
+            NotRestored::Unsuited(_) => Self::new(StatusCode::PRECONDITION_FAILED, detail),
+            NotRestored::Taken(_) => Self::conflict(detail),
+            NotRestored::Forbidden(forbidden) => forbidden.into(),
+            NotRestored::Topology(failure) => failure.into(),
+            NotRestored::Stream(StreamError::Deleted) => Self::not_found(detail),
+            NotRestored::Stream(StreamError::Unavailable(_)) => Self::unavailable(detail),
+            NotRestored::Stream(_) => Self::unprocessable(detail),
+        }
+    }
+}
+
+/// Creates a stream that is sealed until its restore has ended
+#[utoipa::path(post, path = "/v1/restores", tag = "backups", operation_id = "begin_restore", request_body = Object,
+    responses((status = 200, description = "The stream's topic, and the subjects that it does not get", body = Object),
+        (status = "default", description = "No restore began", body = Problem, content_type = "application/problem+json")))]
+pub async fn begin(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(request): InBody<RestoreRequest>,
+) -> Result<Json<Value>, Problem> {
+    let plan = rooms.queues.begin_restore(&caller, request).await?;
+    Ok(Json(json!(plan)))
+}
+
+/// Gives a stream that is being restored some of its records, or at the end its ids and consumers
+#[utoipa::path(post, path = "/v1/restores/{id}", tag = "backups", operation_id = "continue_restore",
+    params(("id" = String, Path, description = "The id of the stream's topic")), request_body = RestoreStep,
+    responses((status = 200, description = "A majority has the part", body = Object),
+        (status = "default", description = "The part may be missing", body = Problem, content_type = "application/problem+json")))]
+pub async fn step(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(id): InPath<String>,
+    InBody(body): InBody<RestoreStep>,
+) -> Result<Json<Value>, Problem> {
+    let topic: TopicId = id.parse().map_err(|_| Problem::bad_request(format!("{id} is no id of a topic")))?;
+    let bytes =
+        STANDARD.decode(body.step).map_err(|error| Problem::bad_request(format!("the step is no base64: {error}")))?;
+    rooms.queues.continue_restore(&caller, topic, bytes.into()).await?;
+    Ok(Json(json!({})))
+}

@@ -1,0 +1,208 @@
+//! Brings a Redis stream, a JetStream stream or a bucket back as its kind, through the admin port (ADR 018).
+//! Invariant: the stream takes no write and deletes nothing before the last step, so an unfinished one holds nothing
+//! that the backup lacks.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufReader;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use indicatif::ProgressBar;
+use model::controller::topology::{LogKind, topic_name};
+use node_core::cursors::LoadStep;
+use node_core::queues::{RestorePlan, RestoreRequest, StreamDeclaration};
+use raft::backup::Replay;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use wire::kafka::batch::Batch;
+
+use super::{Options, Saved, Target};
+use crate::client::ConfigChange;
+use crate::{client_of, output, post, terminal};
+
+const ROUTE: &str = "/v1/restores";
+/// A step becomes one entry, which a reader reads whole. These are the sizes that compaction writes.
+const STEP_BYTES: usize = 256 << 10;
+const STEP_BATCHES: usize = 512;
+/// How often a step is sent while no node can say whether it was made.
+const TRIES: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+type SavedLog = Replay<BufReader<File>>;
+
+/// Returns false, after a warning and without any change, if the cluster can take the records only as a topic.
+pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> anyhow::Result<bool> {
+    let admin = options.admin.admin.as_str();
+    let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
+    let mut log = saved.folder.replay(group)?;
+    ensure!(!log.machine().stream().is_loading(), "{} was itself being restored: use another backup", old.name);
+
+    let client = client_of(&options.bootstrap.bootstrap);
+    let cluster_id = client.metadata(Some(&[]), false).await?.cluster_id;
+    let mut request = RestoreRequest {
+        cluster_id: cluster_id.map(|id| id.as_str().to_owned()).unwrap_or_default(),
+        stream: wanted(options, &old),
+        outline: log.machine().outline(),
+        dry_run: true,
+    };
+    let Some(mut plan) = preview(admin, &request, &old).await? else { return Ok(false) };
+    let expired = saved.expired(options, &plan.topic)?;
+
+    let mut configs: BTreeMap<_, _> =
+        saved.topic.configs.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+    if options.keep_expired {
+        configs.insert("retention.ms".to_owned(), "-1".to_owned());
+    }
+    if !options.dry_run {
+        request.dry_run = false;
+        let begun = async { post(admin, ROUTE, &json!(request)).await?.json::<RestorePlan>() };
+        plan = begun.await.context("the restore did not begin; run the command again")?;
+    }
+    warn(options, &old, &request.stream, &plan);
+
+    if let Some(id) = &plan.topic_id {
+        let name = plan.topic.clone();
+        let target = Target { client, name, partitions: 1, replication: -1, configs: configs.clone() };
+        let bar = terminal::bytes_bar("restoring", saved.manifest.parts[&group].bytes)?;
+        Loader { admin, path: format!("{ROUTE}/{id}"), target, bar }.restore(&mut log).await?;
+    }
+
+    let (stream, extent) = (log.machine().stream(), log.machine().extent());
+    let StreamDeclaration { vhost, name, .. } = &request.stream;
+    let time = &saved.manifest.time;
+    let left_out = saved.left_out();
+    let mut lines = vec![("backup", format!("{} {}, as it was at {time}", old.kind(), old.name))];
+    lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
+    let mut report = json!({ "time": time, "topic": plan.topic, "partitions": 1, "configs": configs,
+        "expired": expired.as_slice(), "left_out": left_out, "kind": request.stream.kind().key(), "vhost": vhost,
+        "stream": name, "consumers": stream.cursor_count(), "unbound_subjects": plan.unbound });
+    if !options.dry_run {
+        let records = stream.count(extent.start, extent.next);
+        let cursors =
+            output::counted(stream.cursor_count() as u64, if old.rules.is_some() { "consumer" } else { "group" });
+        lines.push(("new stream", format!("{name}, {} and {cursors}", output::counted(records, "record"))));
+        report["records"] = json!(records);
+    }
+    if options.keep_expired {
+        let limit = if old.rules.is_some() { "max_age of the stream" } else { "retention.ms of the topic" };
+        lines.push(("retention", format!("off: set {limit} again")));
+    }
+    output::print(options.output.output, &report, |_| output::pairs(&lines))?;
+    Ok(true)
+}
+
+fn wanted(options: &Options, old: &StreamDeclaration) -> StreamDeclaration {
+    let mut new = StreamDeclaration { name: options.new_name.as_ref().unwrap_or(&old.name).clone(), ..old.clone() };
+    if let Some(rules) = new.rules.as_mut().filter(|_| options.keep_expired) {
+        rules.limits.age_ms = None;
+    }
+    new
+}
+
+/// Asks for a dry run. `None`, after a warning, if the cluster or the caller's rights allow only a topic.
+async fn preview(
+    admin: &str,
+    request: &RestoreRequest,
+    old: &StreamDeclaration,
+) -> anyhow::Result<Option<RestorePlan>> {
+    let why = match post(admin, ROUTE, &json!(request)).await {
+        Err(error) => format!("{error:#}; --admin names the admin port"),
+        Ok(response) => match (response.json(), response.status) {
+            (Ok(plan), _) => return Ok(Some(plan)),
+            (Err(_), 404) => "the node runs an older version".to_owned(),
+            (Err(error), 401 | 403 | 412) => format!("{error:#}"),
+            (Err(error), 409) => bail!(
+                "{error:#}: choose a free name with --as NAME, or delete what an interrupted restore has left with \
+                 `flotilla topic rm {}`",
+                topic_name(&request.stream.vhost, &request.stream.name)
+            ),
+            (Err(error), _) => return Err(error.context(format!("{} cannot be created", request.stream.name))),
+        },
+    };
+    let lost = if old.rules.is_some() { "sequences, config and consumers" } else { "ids and groups" };
+    output::warn(format!("{} {} returns as a plain topic, without its {lost}: {why}", old.kind(), old.name));
+    Ok(None)
+}
+
+/// Says before the first record what will differ from the stream in the backup.
+fn warn(options: &Options, old: &StreamDeclaration, new: &StreamDeclaration, plan: &RestorePlan) {
+    for (subject, other) in &plan.unbound {
+        output::warn(format!("{} does not listen to {subject}, which overlaps with stream {other}", new.name));
+    }
+    if old.kind() == LogKind::Bucket && new.name != old.name {
+        output::warn(format!(
+            "the keys keep the subjects of {}: read {} as a stream, not as a bucket",
+            old.name, new.name
+        ));
+    }
+    if let Some(ms) = plan.max_age_ms.filter(|_| options.keep_expired) {
+        output::warn(format!(
+            "a policy deletes the entries of {} after {ms} ms, even with --keep-expired: change it, and restore again",
+            new.name
+        ));
+    }
+}
+
+struct Loader<'a> {
+    admin: &'a str,
+    path: String,
+    target: Target,
+    bar: ProgressBar,
+}
+
+impl Loader<'_> {
+    async fn restore(&self, log: &mut SavedLog) -> anyhow::Result<()> {
+        let remove = format!("run `flotilla topic rm {}` and try again", self.target.name);
+        let filled = tokio::select! {
+            filled = self.fill(log) => filled,
+            _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
+        };
+        filled.with_context(|| format!("the stream is incomplete, and sealed; {remove}"))?;
+
+        let ended = self.send(LoadStep::End(log.machine().contents())).await;
+        ended.with_context(|| format!("the stream is whole if it can be read; if it is sealed, {remove}"))
+    }
+
+    async fn fill(&self, log: &mut SavedLog) -> anyhow::Result<()> {
+        let extent = log.machine().extent();
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        while let Some(mut live) = log.next_batch()? {
+            self.bar.inc(live.bytes.len() as u64);
+            // The last batch of a log stays, so that a reader's position can reach the end.
+            let present = log.machine().stream().count(live.base_offset.max(extent.start), live.next_offset);
+            if present == 0 && live.next_offset < extent.next {
+                continue;
+            }
+
+            bytes += live.bytes.len();
+            batches.push(Batch::take(&mut live.bytes)?.placed(live.base_offset, live.leader_epoch).to_vec());
+            if bytes >= STEP_BYTES || batches.len() == STEP_BATCHES {
+                self.send(LoadStep::Records(std::mem::take(&mut batches))).await?;
+                bytes = 0;
+            }
+        }
+        if !batches.is_empty() {
+            self.send(LoadStep::Records(batches)).await?;
+        }
+
+        let changes = self.target.configs.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
+        Ok(self.target.alter(&Vec::from_iter(changes)).await?)
+    }
+
+    async fn send(&self, step: LoadStep) -> anyhow::Result<()> {
+        let body = json!({ "step": STANDARD.encode(storage::codec::encode(&step)) });
+        let mut response = post(self.admin, &self.path, &body).await;
+        for _ in 1..TRIES {
+            if response.as_ref().is_ok_and(|response| response.status != 503) {
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+            response = post(self.admin, &self.path, &body).await;
+        }
+        response?.json::<IgnoredAny>().map(drop)
+    }
+}
