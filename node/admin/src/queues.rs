@@ -7,7 +7,10 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{Action, Caller, Permit, Read, Write};
-use node_core::queues::{ConsumeError, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed};
+use node_core::cursors::StreamHandle;
+use node_core::queues::{
+    ConsumeError, EntryPage, EntryQuery, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed,
+};
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -30,6 +33,23 @@ pub struct WhichMessages {
     limit: Option<usize>,
     /// Whether to include the bodies.
     body: bool,
+}
+
+/// Which entries to look at.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichEntries {
+    /// The virtual host. The default is `/`.
+    vhost: Option<String>,
+    /// The offset at which the page begins: the `next` of the page before.
+    from: Option<i64>,
+    /// The number of entries, from 1 to 1,000. The default is 10.
+    limit: Option<usize>,
+    /// Whether the pages go from newer to older entries.
+    newest_first: bool,
+    /// A subject, or a bucket's key; `*` and `>` are wildcards. Without it, a bucket gives each key's last revision.
+    filter: Option<String>,
 }
 
 /// The options of a purge.
@@ -107,6 +127,31 @@ pub async fn peek(
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
     let queue = find_for(&rooms, &caller, Read, which.vhost.as_deref(), &queue)?;
     Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
+}
+
+/// Shows a Redis stream, a JetStream stream or a bucket as its own clients see it
+#[utoipa::path(get, path = "/v1/queues/{queue}/entries", tag = "queues", params(("queue" = String, Path, description = "The stream's name"), WhichEntries),
+    responses((status = 200, description = "One page of entries", body = EntryPage),
+        (status = "default", description = "The stream does not exist, is of another kind, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn entries(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+    InQuery(which): InQuery<WhichEntries>,
+) -> Result<Json<EntryPage>, Problem> {
+    let queue = find(&rooms, which.vhost.as_deref(), &name)?;
+    let stream = match rooms.queues.readable_stream(&caller, &queue) {
+        Some(stream) => stream,
+        // Asking aloud words the refusal, and lists the right that is missing.
+        None => rooms.access.authorize(&caller, Read, StreamHandle::of_queue(queue))?,
+    };
+    let query = EntryQuery {
+        from: which.from,
+        newest_first: which.newest_first,
+        limit: which.limit.unwrap_or(PEEK_DEFAULT),
+        filter: which.filter.as_deref(),
+    };
+    Ok(Json(rooms.queues.entries(&stream, query).await?))
 }
 
 /// Drops the messages of a queue that no consumer holds

@@ -127,6 +127,7 @@ fn reading_messages() -> Group {
         .routes(routes!(records::tail))
         .routes(routes!(records::record))
         .routes(routes!(queues::peek))
+        .routes(routes!(queues::entries))
         .routes(routes!(queue_cursor::cursor))
         .routes(routes!(named_cursors::peek_cursor))
 }

@@ -70,6 +70,8 @@ impl From<&Finding> for FindingView {
 pub struct TopicView {
     name: String,
     id: String,
+    /// What the topic holds: `topic`, `queue`, `rabbitmq_stream`, `redis_stream`, `jetstream_stream` or `bucket`.
+    log_kind: &'static str,
     partitions: Vec<PartitionView>,
 }
 
@@ -119,6 +121,7 @@ fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
     TopicView {
         name: topic.name.to_string(),
         id: topic.id.to_string(),
+        log_kind: rooms.image().kind_of(topic).key(),
         partitions: topic.partitions.iter().enumerate().map(partition).collect(),
     }
 }

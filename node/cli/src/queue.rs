@@ -1,16 +1,18 @@
 //! `flotilla queue ...`: declares, binds, shows and deletes queues. `exchange` shares the bindings.
 
 pub(super) mod absent;
+mod entries;
 pub mod exchange;
 mod operate;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use model::controller::topology::{DEFAULT_VHOST, LogKind};
+use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE};
+use node_core::cursors::NamedCursorReport;
 use node_core::queues::{
-    ArgumentsOf, BindingReport, DestinationKind, QueueCounts, QueueKind, QueueReport, QueueStats, QueueTraffic,
-    STREAM_IN_NAME_ONLY, Values,
+    ArgumentsOf, BindingReport, DestinationKind, EntryForm, QueueCounts, QueueKind, QueueReport, QueueStats,
+    QueueTraffic, STREAM_IN_NAME_ONLY, Values, config_in_words,
 };
 use serde_json::{Value, json};
 
@@ -41,10 +43,10 @@ struct At<'a> {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List queues with their message and consumer counts
+    /// List queues, streams and buckets with their message and consumer counts
     #[command(after_help = "Examples:\n  flotilla queue ls --vhost shop")]
     Ls,
-    /// Show a queue's message counts, arguments, topic, leader and bindings
+    /// Show the counts, settings, topic, leader and bindings of a queue, a stream or a bucket
     #[command(after_help = "Examples:\n  flotilla queue describe jobs")]
     Describe {
         /// Queue name
@@ -71,8 +73,11 @@ enum Verb {
     /// Remove a binding of a queue
     #[command(after_help = "Examples:\n  flotilla queue unbind amq.topic jobs --key 'order.*'")]
     Unbind(Binding),
-    /// Show messages without consuming them
-    #[command(after_help = "Examples:\n  flotilla queue peek jobs --from 100 -n 20 --body")]
+    /// Show messages, a Redis stream's entries or a bucket's keys without consuming them
+    #[command(after_help = "Examples:
+  flotilla queue peek jobs --from 100 -n 20 --body
+  flotilla queue peek SHOP --subject 'shop.eu.>'
+  flotilla queue peek KV_settings --key colour")]
     Peek(operate::Peek),
     /// Delete all messages that are not awaiting acknowledgement
     #[command(after_help = "Examples:\n  flotilla queue purge jobs")]
@@ -228,12 +233,16 @@ fn policy(queue: &QueueReport) -> String {
     name.map_or_else(|| "-".to_owned(), |name| format!("{name}: {}", shown(&queue.policy_definition)))
 }
 
+fn kind_name(queue: &QueueReport) -> String {
+    queue.known_kind().map_or_else(|| "stream".to_owned(), |kind| kind.to_string())
+}
+
+/// A stream's kind, or else the flags that tell queues apart.
 fn marks(queue: &QueueReport) -> String {
-    let is_stream = queue.kind == QueueKind::Stream;
-    features(
-        queue.durable,
-        &[("exclusive", queue.exclusive), ("auto-delete", queue.auto_delete), ("stream", is_stream)],
-    )
+    if queue.known_kind() != Some(LogKind::Queue) {
+        return kind_name(queue);
+    }
+    features(queue.durable, &[("exclusive", queue.exclusive), ("auto-delete", queue.auto_delete)])
 }
 
 async fn ls(at: At<'_>) -> anyhow::Result<()> {
@@ -326,12 +335,12 @@ fn contents(queue: &QueueReport) -> Vec<(&'static str, String)> {
     }
     let mut rows = vec![
         ("messages", known(queue, messages)),
-        ("history", queue.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
+        ("history", queue.details.history_bytes.map_or_else(|| UNKNOWN.to_owned(), history)),
         ("oldest unacked", known(queue, oldest)),
         ("dead", known(queue, deaths)),
         ("traffic", known(queue, traffic)),
     ];
-    if let Some(hot) = &queue.hot_key {
+    if let Some(hot) = &queue.details.hot_key {
         rows.push(("hot key", format!("{} fills the look-ahead with {} messages", hot.key, hot.messages)));
     }
     rows
@@ -354,9 +363,26 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
     let mut bindings: Vec<BindingReport> = get(at.address, &format!("/v1/bindings?{query}")).await?.json()?;
     let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
     bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
-    print(at.format, &json!({ "queue": queue, "bindings": bindings }), |_| {
+    let mut described = json!({ "queue": queue, "bindings": bindings });
+
+    let mut cursor_table = String::new();
+    if let Some(form) = queue.known_kind().and_then(EntryForm::of) {
+        let path = format!("/v1/cursors?vhost={}&stream={}", segment(at.vhost), segment(name));
+        match get(at.address, &path).await.and_then(|answer| answer.json::<Vec<NamedCursorReport>>()) {
+            Ok(cursors) => {
+                cursor_table = format!("\n{}", entries::cursors(form, &cursors));
+                described["cursors"] = json!(cursors);
+            }
+            Err(error) => warn(format!("the {}s are not known: {error:#}", form.cursor_noun())),
+        }
+        // The config shows these bindings as subjects.
+        bindings.retain(|binding| queue.details.config.is_none() || binding.source != SUBJECTS_EXCHANGE);
+    }
+
+    print(at.format, &described, |_| {
+        let kind = kind_name(&queue);
         let mut fields = vec![
-            ("queue", queue.name.clone()),
+            (kind.as_str(), queue.name.clone()),
             ("topic", queue.topic.clone()),
             ("group", queue.group.to_string()),
             ("leader", leader(&queue)),
@@ -365,14 +391,19 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
         fields.extend([
             ("consumers", known(&queue, |stats| stats.counts.consumers.to_string())),
             ("kind", marks(&queue)),
-            ("arguments", shown(&queue.arguments)),
-            ("policy", policy(&queue)),
         ]);
+        match &queue.details.config {
+            Some(config) => fields.extend(config_in_words(config)),
+            None => fields.extend([("arguments", shown(&queue.arguments)), ("policy", policy(&queue))]),
+        }
         if queue.kind == QueueKind::StreamInNameOnly {
             fields.push(("note", STREAM_IN_NAME_ONLY.to_owned()));
         }
 
-        let head = pairs(&fields);
+        let head = pairs(&fields) + &cursor_table;
+        if bindings.is_empty() && !cursor_table.is_empty() {
+            return head;
+        }
         let row = |binding: &BindingReport| [binding.source.clone(), binding.key.clone(), shown(&binding.arguments)];
         let rows: Vec<_> = bindings.iter().map(row).collect();
         format!("{head}\n{}", table(["EXCHANGE", "KEY", "ARGUMENTS"], &rows))

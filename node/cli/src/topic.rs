@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::Bootstrap;
-use super::output::{Format, counted, list, note, print, table, warn};
+use super::output::{Format, counted, known, list, note, print, table, warn};
 use super::quantity::kafka_settings;
 use crate::client::{Client, ConfigChange, ConfigEntry, Error};
 use crate::client_of;
@@ -197,6 +197,7 @@ struct Row {
     partitions: usize,
     replication: usize,
     leaderless: usize,
+    log_kind: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -212,6 +213,7 @@ struct Partition {
 struct Description {
     name: String,
     id: String,
+    log_kind: Option<&'static str>,
     partitions: Vec<Partition>,
     configs: Vec<ConfigEntry>,
 }
@@ -221,6 +223,12 @@ async fn ls(client: &Client, format: Format, all: bool) -> anyhow::Result<()> {
     let shown = response.topics.iter().filter(|topic| all || !topic.is_internal);
     let mut rows: Vec<Row> = shown.map(row).collect();
     rows.sort_by(|a, b| a.name.cmp(&b.name));
+
+    let names: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
+    let kinds = client.kinds(&names).await.unwrap_or_default();
+    for row in &mut rows {
+        row.log_kind = kinds.get(&row.name).map(|kind| kind.key());
+    }
     print(format, &rows, |rows| {
         let cells = |row: &Row| {
             [
@@ -229,9 +237,11 @@ async fn ls(client: &Client, format: Format, all: bool) -> anyhow::Result<()> {
                 row.replication.to_string(),
                 row.leaderless.to_string(),
                 row.id.clone(),
+                known(row.log_kind.and_then(LogKind::of_key)),
             ]
         };
-        table(["TOPIC", "PARTITIONS", "REPLICAS", "LEADERLESS", "ID"], &rows.iter().map(cells).collect::<Vec<_>>())
+        let head = ["TOPIC", "PARTITIONS", "REPLICAS", "LEADERLESS", "ID", "KIND"];
+        table(head, &rows.iter().map(cells).collect::<Vec<_>>())
     })
 }
 
@@ -242,6 +252,7 @@ fn row(topic: &MetadataResponseTopic) -> Row {
         partitions: topic.partitions.len(),
         replication: topic.partitions.iter().map(|partition| partition.replica_nodes.len()).max().unwrap_or(0),
         leaderless: topic.partitions.iter().filter(|partition| partition.leader_id < 0).count(),
+        log_kind: None,
     }
 }
 
@@ -261,7 +272,9 @@ async fn describe(client: &Client, format: Format, name: &str) -> anyhow::Result
     let mut partitions: Vec<Partition> = topic.partitions.iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.partition);
     let configs = client.topic_configs(name).await?;
-    let description = Description { name: name.to_owned(), id: topic.topic_id.to_string(), partitions, configs };
+    let log_kind = client.kinds(&[name]).await?.get(name).map(|kind| kind.key());
+    let description =
+        Description { name: name.to_owned(), id: topic.topic_id.to_string(), log_kind, partitions, configs };
     print(format, &description, show)
 }
 
@@ -283,9 +296,10 @@ fn show(description: &Description) -> String {
     };
     let configs: Vec<_> = description.configs.iter().map(config).collect();
     format!(
-        "topic  {}\nid     {}\n\n{}\n{}",
+        "topic  {}\nid     {}\nkind   {}\n\n{}\n{}",
         description.name,
         description.id,
+        known(description.log_kind.and_then(LogKind::of_key)),
         table(["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC"], &rows),
         table(["CONFIG", "VALUE", "FROM"], &configs)
     )

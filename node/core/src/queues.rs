@@ -3,6 +3,7 @@
 mod dead_letters;
 mod deletion;
 mod engine;
+mod entries;
 pub mod headers;
 mod history;
 mod operate;
@@ -32,6 +33,7 @@ pub use crate::cursors::{
 };
 pub use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
+pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words};
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;

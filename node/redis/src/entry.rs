@@ -2,9 +2,8 @@
 //! Invariant: an entry comes back with the fields that it was added with, in their order.
 use bytes::Bytes;
 use model::stream::Id;
-use node_core::base::message::{REDIS_VALUE, RESERVED};
+use node_core::base::message::{REDIS_VALUE, RESERVED, each_field};
 use node_core::cursors::StreamEntry;
-use wire::kafka::batch::Record;
 use wire::resp::{Reply, put_array, put_bulk};
 
 pub struct Parts<'a> {
@@ -29,29 +28,6 @@ pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
         value
     });
     Parts { value, headers }
-}
-
-/// Calls `field` with each name and value. A record of another protocol begins with the fields `value` and `key`.
-fn each_field(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
-    let Record { key, value, headers, .. } = record;
-    let place = value.as_ref().and_then(|_| headers.clone().position(|header| header.key == REDIS_VALUE));
-    let body = value.as_deref().unwrap_or_default();
-
-    // Every entry has a field.
-    if (value.is_some() && place.is_none()) || (key.is_none() && headers.is_empty()) {
-        field(b"value", body);
-    }
-    if let Some(key) = key {
-        field(b"key", key);
-    }
-    for (index, header) in headers.clone().enumerate() {
-        let text = header.value.as_deref().unwrap_or_default();
-        if place == Some(index) {
-            field(text, body);
-        } else if value.is_none() || !header.key.starts_with(RESERVED) {
-            field(&header.key, text);
-        }
-    }
 }
 
 /// Writes the id and the fields.

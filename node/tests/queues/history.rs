@@ -34,7 +34,7 @@ async fn purged(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
 }
 
 async fn history(node: &Node, queue: &Queue) -> u64 {
-    until("the leader", || async { node.rooms().queues.queue_report(queue).await.history_bytes }).await
+    until("the leader", || async { node.rooms().queues.queue_report(queue).await.details.history_bytes }).await
 }
 
 async fn until_history_is_below(node: &Node, queue: &Queue, bytes: u64) {

@@ -22,6 +22,9 @@ impl LogKind {
     pub const ALL: [Self; 6] =
         [Self::Topic, Self::Queue, Self::RabbitStream, Self::RedisStream, Self::JetStream, Self::Bucket];
 
+    /// The config under which Kafka's DescribeConfigs gives a topic's kind, to a request that asks for nothing else.
+    pub const CONFIG: &str = "flotilla.log.kind";
+
     /// The name of the kind in JSON and in labels of metrics.
     pub fn key(self) -> &'static str {
         match self {
@@ -40,6 +43,10 @@ impl LogKind {
             Self::Topic | Self::Queue | Self::RabbitStream | Self::RedisStream => false,
             Self::JetStream | Self::Bucket => true,
         }
+    }
+
+    pub fn of_key(key: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
 }
 

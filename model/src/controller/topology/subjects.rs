@@ -145,8 +145,16 @@ impl Image {
         Ok(())
     }
 
+    /// The subject that a binding stands for, as NATS writes it.
+    pub fn subject_of(&self, vhost: &str, binding: &Binding) -> Option<&str> {
+        let Destination::Queue(name) = &binding.destination else { return None };
+        let queue = self.topology.vhost(vhost)?.queue(name).filter(|_| binding.source == SUBJECTS_EXCHANGE)?;
+        let mut subjects = self.subject_stream(queue)?.subjects.iter().map(String::as_str);
+        subjects.find(|pattern| subject::binding_key(pattern) == binding.key)
+    }
+
     /// Refuses a binding or an unbinding that would change the subjects of a stream.
-    pub(super) fn check_not_subject(&self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
+    pub fn check_not_subject(&self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
         let Destination::Queue(name) = &binding.destination else { return Ok(()) };
         let queue = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
         if binding.source == SUBJECTS_EXCHANGE && queue.is_some_and(|queue| self.subject_stream(queue).is_some()) {

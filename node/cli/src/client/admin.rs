@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::balance::Move;
+use model::controller::topology::LogKind;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
@@ -20,6 +21,7 @@ use super::{Client, Error, text};
 
 const TIMEOUT_MS: i32 = 15_000;
 const TOPIC: i8 = 2;
+const KINDS_PER_REQUEST: usize = 1_000;
 
 /// One change of a topic's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,6 +183,29 @@ impl Client {
         let response = self.any().await?.call(&request).await?;
         let answer = response.responses.first().ok_or(Error::NoLeader)?;
         Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))
+    }
+
+    /// The kinds of log that these topics hold, as far as the node names them.
+    pub async fn kinds(&self, names: &[&str]) -> Result<BTreeMap<String, LogKind>, Error> {
+        let resource = |name: &&str| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: text(name),
+            configuration_keys: Some(vec![text(LogKind::CONFIG)]),
+            ..Default::default()
+        };
+        let mut kinds = BTreeMap::new();
+        for some in names.chunks(KINDS_PER_REQUEST) {
+            let request =
+                DescribeConfigsRequest { resources: some.iter().map(resource).collect(), ..Default::default() };
+            let response = self.any().await?.call(&request).await?;
+            for result in response.results {
+                let key = result.configs.first().and_then(|config| config.value.as_ref());
+                if let Some(kind) = key.and_then(|key| LogKind::of_key(key.as_str())) {
+                    kinds.insert(result.resource_name.to_string(), kind);
+                }
+            }
+        }
+        Ok(kinds)
     }
 
     /// A topic's configuration, all keys.

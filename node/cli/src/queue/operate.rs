@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use node_core::config::units::{SeekTo, Whence};
-use node_core::queues::{MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
+use node_core::queues::{EntryForm, EntryPage, MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
 use serde_json::json;
 
-use super::At;
+use super::{At, entries, kind_name, report};
 use crate::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
 use crate::whence::{hint, understood, whence};
 use crate::{get, post, segment};
@@ -29,6 +29,9 @@ pub struct Peek {
     /// Do not escape control characters of bodies on a terminal; a pipe always gets them unchanged
     #[arg(long, requires = "body")]
     raw: bool,
+    /// Only this subject of a JetStream stream, or the history of this key of a bucket; * and > are wildcards
+    #[arg(long, visible_alias = "key", conflicts_with = "body")]
+    subject: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -57,10 +60,26 @@ fn path(name: &str, verb: &str) -> String {
 }
 
 pub async fn peek(at: At<'_>, peek: Peek) -> anyhow::Result<()> {
-    let Peek { name, from, limit, body, raw } = peek;
-    let path = path(&name, "messages");
-    let vhost = segment(at.vhost);
-    let page = format!("{path}?vhost={vhost}&from={from}&limit={limit}&body={body}");
+    let Peek { name, from, limit, body, raw, subject } = peek;
+    let query = format!("vhost={}&from={from}&limit={limit}", segment(at.vhost));
+
+    // Without a subject, programs get the same list of messages from every kind of log.
+    if subject.is_some() || (!body && at.format == Format::Table) {
+        let queue = report(at, &name).await?;
+        if let Some(form) = queue.known_kind().and_then(EntryForm::of) {
+            let filter = subject.map(|subject| format!("&filter={}", segment(&subject))).unwrap_or_default();
+            let page: EntryPage =
+                get(at.address, &format!("{}?{query}{filter}", path(&name, "entries"))).await?.json()?;
+            print(at.format, &page, |page| entries::entries(form, page))?;
+            if let Some(next) = page.next {
+                note(format!("more may follow: --from {next}"));
+            }
+            return Ok(());
+        }
+        ensure!(subject.is_none(), "{name} is a {}, which cannot be shown by subject or key", kind_name(&queue));
+    }
+
+    let page = format!("{}?{query}&body={body}", path(&name, "messages"));
     let messages: Vec<MessageReport> = get(at.address, &page).await?.json()?;
     if body && at.format == Format::Table && !escapes_bodies(raw) {
         return Ok(write(whole(&messages).as_bytes())?);
@@ -105,7 +124,10 @@ fn whole(messages: &[MessageReport]) -> String {
         let body = message.body.as_deref().unwrap_or_default();
         let offset = message.offset;
         let size = bytes(message.body_bytes as u64);
-        let state = state(message);
+        let state = match &message.entry {
+            Some(entry) => escape::line(format!("({}) {}", entry.id, entry.subject.as_deref().unwrap_or("entry"))),
+            None => state(message).to_owned(),
+        };
         let properties = escape::line(properties(message));
         let _to_memory = writeln!(text, "--- {offset} {state}, {size}, {encoding}; {properties}\n{body}");
         text

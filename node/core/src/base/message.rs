@@ -164,6 +164,30 @@ pub fn record(batch: &Bytes, offset: i64) -> Option<Record> {
     records.find_map(|record| record.ok().filter(|record| record.offset == offset))
 }
 
+/// Calls `field` with each name and value that Redis shows. A record of another protocol begins with the fields
+/// `value` and `key`.
+pub fn each_field(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
+    let Record { key, value, headers, .. } = record;
+    let place = value.as_ref().and_then(|_| headers.clone().position(|header| header.key == REDIS_VALUE));
+    let body = value.as_deref().unwrap_or_default();
+
+    // Every entry has a field.
+    if (value.is_some() && place.is_none()) || (key.is_none() && headers.is_empty()) {
+        field(b"value", body);
+    }
+    if let Some(key) = key {
+        field(b"key", key);
+    }
+    for (index, header) in headers.clone().enumerate() {
+        let text = header.value.as_deref().unwrap_or_default();
+        if place == Some(index) {
+            field(text, body);
+        } else if value.is_none() || !header.key.starts_with(RESERVED) {
+            field(&header.key, text);
+        }
+    }
+}
+
 /// Builds properties from the headers and timestamp of a record that carries no AMQP properties.
 fn foreign_properties(record: &Record) -> RawProperties {
     let value = |bytes: Option<Bytes>| match bytes {

@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
 use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use utoipa::ToSchema;
 
-use super::{ConsumeError, PEEK_MAX, Queues};
+use super::{ConsumeError, EntryReport, PEEK_MAX, Queues};
 use crate::access::{Permit, Read};
 use crate::base::message::fields::properties_view;
 use crate::base::message::unpacker::Unpacker;
 use crate::base::message::{Content, view};
-use crate::cursors::{RangeBound, ReadRange, StreamEntry};
+use crate::cursors::{RangeBound, ReadRange};
 use crate::peer::queues::{PeekState, Peeked, Request, Response};
 
 /// A message in a queue.
@@ -47,6 +46,9 @@ pub struct MessageReport {
     pub body: Option<String>,
     /// `string` or `base64`.
     pub body_encoding: Option<String>,
+    /// The message as the clients of a Redis stream, a JetStream stream or a bucket see it. Absent elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<EntryReport>,
 }
 
 impl Queues {
@@ -58,7 +60,15 @@ impl Queues {
         count: usize,
         with_body: bool,
     ) -> Result<Vec<MessageReport>, ConsumeError> {
-        let (peeked, parts) = self.peeked(queue, from, count.min(PEEK_MAX)).await?;
+        let count = count.min(PEEK_MAX);
+        if queue.is_stream() {
+            return self.peek_stream(queue, ReadRange::tail(RangeBound::Offset(from), count), with_body).await;
+        }
+        let request = Request::Peek { from, count: count as u32 };
+        let (peeked, parts) = match self.cursors().ask_queue(queue, request).await? {
+            (Response::Peeked(peeked), parts) => (peeked, parts),
+            (other, _) => return Err(ConsumeError::unexpected(&other)),
+        };
 
         let mut unpacker = Unpacker::default();
         let mut reports = Vec::new();
@@ -76,29 +86,30 @@ impl Queues {
         Ok(reports)
     }
 
-    /// The messages, and the batches that they name. Every message of a stream is ready.
-    async fn peeked(
+    /// Every message of a stream is ready.
+    async fn peek_stream(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
-        from: i64,
-        count: usize,
-    ) -> Result<(Vec<Peeked>, Vec<Bytes>), ConsumeError> {
-        if queue.is_stream() {
-            let page = self.cursors().look(queue, ReadRange::tail(RangeBound::Offset(from), count)).await?;
-            let ready = |(part, StreamEntry { position, batch, .. })| {
-                let offset = position.offset;
-                (
-                    Peeked { offset, state: PeekState::Ready, failures: 0, not_before: None, expires_at: None, part },
-                    batch,
-                )
-            };
-            return Ok((0..).zip(page.entries).map(ready).unzip());
-        }
+        span: ReadRange,
+        with_body: bool,
+    ) -> Result<Vec<MessageReport>, ConsumeError> {
+        let page = self.cursors().look(queue, span).await?;
 
-        match self.cursors().ask_queue(queue, Request::Peek { from, count: count as u32 }).await? {
-            (Response::Peeked(peeked), parts) => Ok((peeked, parts)),
-            (other, _) => Err(ConsumeError::unexpected(&other)),
+        let mut unpacker = Unpacker::default();
+        let mut reports = Vec::new();
+        for entry in &page.entries {
+            let offset = entry.position.offset;
+            let ready =
+                Peeked { offset, state: PeekState::Ready, failures: 0, not_before: None, expires_at: None, part: 0 };
+            let content = view::content(&entry.record, &queue.name);
+            unpacker.count_shown(content.properties.as_bytes());
+            let message = report(&ready, entry.record.timestamp_ms, content, with_body);
+            reports.push(MessageReport { entry: EntryReport::of(queue, entry), ..message });
+            if unpacker.is_spent() {
+                break;
+            }
         }
+        Ok(reports)
     }
 }
 
@@ -122,5 +133,6 @@ fn report(peeked: &Peeked, published_ms: i64, content: Content, with_body: bool)
         body_bytes: body.len(),
         body: text,
         body_encoding,
+        entry: None,
     }
 }

@@ -1,8 +1,9 @@
 //! DescribeConfigs (32): every key with its value, source and type, so that read-modify-write of configs loses nothing.
 use model::config;
 use model::controller::image::Configs;
+use model::controller::topology::LogKind;
 use model::controller::{ConfigResource, Described, Image};
-use node_core::access::DescribeConfigs;
+use node_core::access::{Describe, DescribeConfigs};
 use wire::kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
@@ -28,11 +29,34 @@ pub(crate) async fn answer(call: Call, request: DescribeConfigsRequest) -> Descr
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {
             BROKER_LOGGER => loggers::describe(&call, asked.resource_name.as_str()),
+            _ if asks_for_kind(&asked) => kind(&call, &image, &asked),
             _ => find(&call, &image, &statics, &asked).map(|described| entries(described, detail)),
         };
         result(asked, found)
     };
     DescribeConfigsResponse { results: request.resources.into_iter().map(describe).collect(), ..Default::default() }
+}
+
+fn asks_for_kind(asked: &DescribeConfigsResource) -> bool {
+    matches!(asked.configuration_keys.as_deref(), Some([key]) if key.as_str() == LogKind::CONFIG)
+}
+
+/// The kind belongs to a topic's description, so the right to list the topic is enough. It is never among all configs,
+/// which tools copy to other topics.
+fn kind(
+    call: &Call,
+    image: &Image,
+    asked: &DescribeConfigsResource,
+) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
+    let named = call.authorize(Describe, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner();
+    let ConfigResource::Topic(name) = named else { return Ok(Vec::new()) };
+    let topic = image.topic(&name).ok_or_else(|| unknown_topic(&name))?;
+    Ok(vec![DescribeConfigsResourceResult {
+        name: Str::from_static(LogKind::CONFIG),
+        value: Some(Str::from_static(image.kind_of(topic).key())),
+        read_only: true,
+        ..Default::default()
+    }])
 }
 
 fn find<'a>(

@@ -153,12 +153,31 @@ impl Cursors {
         pattern: &str,
     ) -> Result<Page, StreamError> {
         loop {
-            let page = self.page(stream, Call::Search(span, pattern.to_owned())).await?;
+            let page = self.search_once(stream, span, pattern).await?;
             if !page.entries.is_empty() || page.left == 0 {
-                return Ok(page.cut(usize::MAX, span.backwards));
+                return Ok(page);
             }
             span = ReadRange { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
         }
+    }
+
+    /// One step of [`Self::search`]. The page may be empty, though more are left.
+    pub(crate) async fn search_once(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        span: ReadRange,
+        pattern: &str,
+    ) -> Result<Page, StreamError> {
+        Ok(self.page(stream, Call::Search(span, pattern.to_owned())).await?.cut(usize::MAX, span.backwards))
+    }
+
+    /// The records that exist at these ascending offsets, up to the start of the page's rest.
+    pub(crate) async fn read_at(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        offsets: &[i64],
+    ) -> Result<Page, StreamError> {
+        self.page(stream, Call::Fetch(offsets.to_vec())).await
     }
 
     /// One page of a span. It is empty only if the span has no record.

@@ -1,7 +1,8 @@
 //! The topology as operators read and write it: plain values, with the names that AMQP has for them.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::controller::topology::{Exchange, ExchangeSpec, Queue, QueueSpec, TopologyError, Vhost};
+use model::controller::topology::{Exchange, ExchangeSpec, LogKind, Queue, QueueSpec, TopologyError, Vhost};
 use model::exchange::{Binding, Destination};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -11,6 +12,7 @@ use super::values::{Values, read, shown};
 use super::{QueueKind, TopologyFailure, default_vhost};
 use crate::access::Caller;
 use crate::peer::tools::HotKey;
+use crate::queues::entries::stream_config;
 use crate::queues::{QueueStats, Queues, Rules};
 
 /// A virtual host.
@@ -52,13 +54,27 @@ pub struct QueueReport {
     /// The queue's statistics; null if its leader does not answer.
     #[serde(rename = "standing")]
     pub stats: Option<QueueStats>,
+    /// Whether it is a queue or a stream.
+    #[serde(default)]
+    pub kind: QueueKind,
+    /// `queue`, `rabbitmq_stream`, `redis_stream`, `jetstream_stream` or `bucket`.
+    #[serde(default)]
+    pub log_kind: String,
+    #[serde(flatten)]
+    pub details: QueueDetails,
+}
+
+/// What the report of one queue has beyond its row in the list.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
+pub struct QueueDetails {
     /// About how many bytes of settled messages each replica keeps. Null if the leader does not answer, and in the list
     /// of all queues.
     #[serde(default)]
     pub history_bytes: Option<u64>,
-    /// Whether it is a queue or a stream.
-    #[serde(default)]
-    pub kind: QueueKind,
+    /// The config of a JetStream stream or a bucket, as NATS' clients see it. Absent elsewhere, and in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
+    pub config: Option<BTreeMap<String, serde_json::Value>>,
     /// The key that holds up a queue with `x-ordered-by`. Absent if its leader names none, and in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hot_key: Option<HotKey>,
@@ -225,6 +241,13 @@ impl ExchangeDeclaration {
     }
 }
 
+impl QueueReport {
+    /// `None` for a stream in the report of a node that does not tell the kinds of stream apart.
+    pub fn known_kind(&self) -> Option<LogKind> {
+        LogKind::of_key(&self.log_kind).or((self.kind != QueueKind::Stream).then_some(LogKind::Queue))
+    }
+}
+
 impl VhostReport {
     fn of(name: &str, vhost: &Vhost) -> Self {
         Self { name: name.to_owned(), queues: vhost.queues.len(), exchanges: vhost.exchanges.len() }
@@ -269,7 +292,9 @@ impl Queues {
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
         let (stats, history_bytes, hot_key) =
             tokio::join!(self.cursors().queue_stats(queue), self.history_bytes(queue), self.cursors().hot_key(queue));
-        QueueReport { history_bytes: history_bytes.ok(), hot_key, ..self.queue_row(queue, self.rules(queue), stats) }
+        let config = self.image().subject_stream(queue).and_then(|stream| stream_config(stream));
+        let details = QueueDetails { history_bytes: history_bytes.ok(), config, hot_key };
+        QueueReport { details, ..self.queue_row(queue, self.rules(queue), stats) }
     }
 
     fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
@@ -290,9 +315,9 @@ impl Queues {
             policy,
             policy_definition,
             stats,
-            history_bytes: None,
-            hot_key: None,
             kind: QueueKind::of(queue),
+            log_kind: queue.kind().key().to_owned(),
+            details: QueueDetails::default(),
         }
     }
 

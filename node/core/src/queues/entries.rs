@@ -1,0 +1,320 @@
+//! Shows operators a Redis stream, a JetStream stream or a bucket as its own clients see it, for every tool.
+//! Invariants: what those clients have deleted is not shown; a page is bounded in entries, in bytes and in time.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::security::Operation;
+use model::controller::topology::{BUCKET_PREFIX, LogKind, Queue, SubjectStream};
+use model::subject;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use tokio::time::{Instant, timeout};
+use utoipa::ToSchema;
+
+use super::{PEEK_MAX, Queues};
+use crate::access::{Caller, Permit, Read};
+use crate::base::message::view::brief_text;
+use crate::base::message::{REDIS_VALUE, RESERVED, each_field};
+use crate::config::units::show_duration;
+use crate::cursors::{CursorError, RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle};
+use crate::peer::tools::RecordField;
+
+/// The fields that are shown of one entry.
+const FIELDS_MAX: usize = 16;
+/// How long a page goes on looking for more entries. The next page continues from there.
+const SEARCH_DURATION: Duration = Duration::from_secs(1);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The header by which NATS' clients mark the deletion of a key.
+const KEY_OPERATION: &[u8] = b"KV-Operation";
+
+/// The kinds of log whose clients see neither records nor AMQP's messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryForm {
+    Redis,
+    JetStream,
+    Bucket,
+}
+
+impl EntryForm {
+    pub fn of(kind: LogKind) -> Option<Self> {
+        match kind {
+            LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => None,
+            LogKind::RedisStream => Some(Self::Redis),
+            LogKind::JetStream => Some(Self::JetStream),
+            LogKind::Bucket => Some(Self::Bucket),
+        }
+    }
+
+    /// What the clients call a named cursor.
+    pub fn cursor_noun(self) -> &'static str {
+        match self {
+            Self::Redis => "group",
+            Self::JetStream | Self::Bucket => "consumer",
+        }
+    }
+}
+
+/// Which entries to show.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryQuery<'a> {
+    /// The offset at which the page begins; by default the oldest or the newest.
+    pub from: Option<i64>,
+    pub newest_first: bool,
+    pub limit: usize,
+    /// A subject, or a bucket's key; either may have wildcards. Without it, a bucket shows each key's last revision.
+    pub filter: Option<&'a str>,
+}
+
+/// An entry of a Redis stream, a message of a JetStream stream, or a revision of a bucket's key. Each text is cut at
+/// 160 bytes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct EntryReport {
+    /// The offset of the record.
+    pub offset: i64,
+    /// Redis' id, JetStream's sequence, or the bucket's revision.
+    pub id: String,
+    /// When the entry was written, in ms since 1970.
+    pub time_ms: i64,
+    /// The whole subject, or the whole key in a bucket; null in a Redis stream.
+    pub subject: Option<String>,
+    /// In a bucket: `put`, `delete` or `purge`.
+    pub operation: Option<String>,
+    /// The first 16 fields of a Redis entry, or headers of a message.
+    pub fields: Vec<RecordField>,
+    /// The number of further fields.
+    pub more_fields: usize,
+    /// The payload or the key's value; null in a Redis stream and for a deletion.
+    pub value: Option<String>,
+    /// The size of the whole value in bytes, or of all fields' values in a Redis stream.
+    pub value_bytes: u64,
+}
+
+/// A page of entries.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct EntryPage {
+    /// The entries. There may be fewer than were asked for, even none, though more follow.
+    pub entries: Vec<EntryReport>,
+    /// The `from` of the next page; null after the last.
+    pub next: Option<i64>,
+}
+
+impl EntryReport {
+    /// `None` for a kind of log that has no [`EntryForm`].
+    pub(super) fn of(queue: &Queue, entry: &StreamEntry) -> Option<Self> {
+        let form = EntryForm::of(queue.kind())?;
+        let record = &entry.record;
+        let mut report = Self { offset: entry.position.offset, time_ms: record.timestamp_ms, ..Self::default() };
+        if form == EntryForm::Redis {
+            report.id = entry.position.id.to_string();
+            each_field(record, |name, value| {
+                report.value_bytes += value.len() as u64;
+                report.add_field(name, value);
+            });
+            return Some(report);
+        }
+
+        let value = record.value.as_deref().unwrap_or_default();
+        report.id = (report.offset + 1).to_string();
+        report.value = Some(brief_text(value));
+        report.value_bytes = value.len() as u64;
+        let mut operation = "put";
+        for header in record.headers.clone() {
+            let text = header.value.as_deref().unwrap_or_default();
+            match text {
+                b"DEL" if header.key == KEY_OPERATION => operation = "delete",
+                b"PURGE" if header.key == KEY_OPERATION => operation = "purge",
+                _ => {}
+            }
+            if !header.key.starts_with(RESERVED) && header.key != REDIS_VALUE {
+                report.add_field(&header.key, text);
+            }
+        }
+
+        let subject = entry.subject(&queue.name);
+        report.subject = Some(subject.strip_prefix(key_prefix(queue).as_str()).unwrap_or(&*subject).to_owned());
+        if form == EntryForm::Bucket {
+            report.operation = Some(operation.to_owned());
+            if operation != "put" {
+                report.value = None;
+            }
+        }
+        Some(report)
+    }
+
+    fn add_field(&mut self, name: &[u8], value: &[u8]) {
+        if self.fields.len() < FIELDS_MAX {
+            self.fields.push(RecordField { name: brief_text(name), value: brief_text(value) });
+        } else {
+            self.more_fields += 1;
+        }
+    }
+
+    /// The fields as `name=value`, with blanks between them.
+    pub fn fields_text(&self) -> String {
+        let mut each: Vec<_> = self.fields.iter().map(|field| format!("{}={}", field.name, field.value)).collect();
+        if self.more_fields > 0 {
+            each.push(format!("and {} more", self.more_fields));
+        }
+        each.join(" ")
+    }
+}
+
+impl Queues {
+    /// For a caller whom some door lets read the stream: by a grant on the queue, or by an ACL on its name. A refusal
+    /// is neither listed nor logged.
+    pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
+        let stream = StreamHandle::of_queue(queue.clone());
+        let access = self.access();
+        let may_read = access.may(caller, Operation::Read, queue) || access.may(caller, Operation::Read, &stream);
+        may_read.then(|| Permit::node(stream))
+    }
+
+    /// One page of a stream or a bucket.
+    pub async fn entries(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        query: EntryQuery<'_>,
+    ) -> Result<EntryPage, CursorError> {
+        let queue = stream.queue();
+        let invalid = |why: &str| CursorError::Invalid(format!("{} is a {}: {why}", queue.name, queue.kind()));
+        let pattern = match (EntryForm::of(queue.kind()), query.filter) {
+            (None, _) => return Err(invalid("it has messages, which a peek shows, and no entries")),
+            (Some(_), None) => subject::REST.to_owned(),
+            (Some(EntryForm::Redis), Some(_)) => return Err(invalid("it has neither subjects nor keys")),
+            (Some(EntryForm::JetStream | EntryForm::Bucket), Some(filter)) => key_prefix(queue) + filter,
+        };
+        if subject::of_key(pattern.as_bytes()).is_none() {
+            return Err(invalid("a subject or a key is words with dots between them, and has no blanks"));
+        }
+        in_time(Box::pin(self.find_entries(stream, query, &pattern))).await
+    }
+
+    async fn find_entries(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        query: EntryQuery<'_>,
+        pattern: &str,
+    ) -> Result<EntryPage, StreamError> {
+        let limit = query.limit.clamp(1, PEEK_MAX);
+        let count = if query.filter.is_some() { PEEK_MAX } else { limit + 1 };
+        let mut span =
+            ReadRange { backwards: query.newest_first, confirmed: true, ..ReadRange::tail(RangeBound::START, count) };
+        match query.from {
+            Some(from) if query.newest_first => span.to = RangeBound::Offset(from.saturating_add(1)),
+            Some(from) => span.from = RangeBound::Offset(from),
+            None => {}
+        }
+
+        let lists_keys = stream.queue().kind() == LogKind::Bucket && query.filter.is_none();
+        let until = Instant::now() + SEARCH_DURATION;
+        let mut last_revisions = BTreeMap::new();
+        let mut entries = Vec::new();
+        loop {
+            let page = self.cursors().search_once(stream, span, pattern).await?;
+            for entry in &page.entries {
+                if lists_keys && self.is_replaced(stream, entry, page.seen.next, &mut last_revisions).await? {
+                    continue;
+                }
+                if entries.len() == limit {
+                    return Ok(EntryPage { entries, next: Some(entry.position.offset) });
+                }
+                entries.extend(EntryReport::of(stream.queue(), entry));
+            }
+
+            if page.left == 0 || page.rest.is_empty() {
+                return Ok(EntryPage { entries, next: None });
+            }
+            if Instant::now() >= until {
+                let next = if query.newest_first { page.rest.end - 1 } else { page.rest.start };
+                return Ok(EntryPage { entries, next: Some(next) });
+            }
+            span = span.within(&page.rest);
+        }
+    }
+
+    /// Whether the entry's key has a later revision below the offset `end`. The bucket's index answers, once for each
+    /// key, so a page costs the same however many keys the bucket has.
+    async fn is_replaced(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        entry: &StreamEntry,
+        end: i64,
+        last_revisions: &mut BTreeMap<String, i64>,
+    ) -> Result<bool, StreamError> {
+        let offset = entry.position.offset;
+        let key = entry.subject(stream.name()).into_owned();
+        if let Some(last) = last_revisions.get(&key) {
+            return Ok(offset < *last);
+        }
+
+        let later = ReadRange::tail(RangeBound::Offset(offset + 1), 1);
+        let later = ReadRange { to: RangeBound::Offset(end), backwards: true, ..later };
+        let found = self.cursors().search(stream, later, &key).await?;
+        let last = found.entries.first().map_or(offset, |last| last.position.offset);
+        last_revisions.insert(key, last);
+        Ok(offset < last)
+    }
+
+    /// The entries at these offsets, by offset. One that is deleted is absent.
+    pub async fn entries_at(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        mut offsets: Vec<i64>,
+    ) -> Result<BTreeMap<i64, EntryReport>, CursorError> {
+        offsets.sort_unstable();
+        let mut found = BTreeMap::new();
+        while !offsets.is_empty() {
+            let page = in_time(Box::pin(self.cursors().read_at(stream, &offsets))).await?;
+            for report in page.entries.iter().filter_map(|entry| EntryReport::of(stream.queue(), entry)) {
+                found.insert(report.offset, report);
+            }
+            // A page covers at least the first offset.
+            let first = offsets[0];
+            offsets.retain(|offset| *offset > first && *offset >= page.rest.start);
+        }
+        Ok(found)
+    }
+}
+
+async fn in_time<T>(read: impl Future<Output = Result<T, StreamError>>) -> Result<T, CursorError> {
+    match timeout(LEADER_TIMEOUT, read).await {
+        Ok(Ok(found)) => Ok(found),
+        Ok(Err(error @ StreamError::Deleted)) => Err(CursorError::Missing(error.to_string())),
+        Ok(Err(error)) => Err(CursorError::Unavailable(error.to_string())),
+        Err(_) => Err(CursorError::Unavailable("the stream's leader does not answer".to_owned())),
+    }
+}
+
+/// What precedes a key in the subjects of a bucket; empty for any other log.
+fn key_prefix(queue: &Queue) -> String {
+    let bucket = queue.name.strip_prefix(BUCKET_PREFIX).filter(|_| queue.kind() == LogKind::Bucket);
+    bucket.map(|bucket| format!("$KV.{bucket}.")).unwrap_or_default()
+}
+
+/// The config that NATS' clients see, which the door keeps in the stream's note.
+pub(super) fn stream_config(stream: &SubjectStream) -> Option<BTreeMap<String, Json>> {
+    let note: Json = serde_json::from_str(&stream.note).ok()?;
+    serde_json::from_value(note.get("config")?.clone()).ok()
+}
+
+/// A stream's config for people: the subjects first, durations with their unit, and no switch that is off.
+pub fn config_in_words(config: &BTreeMap<String, Json>) -> Vec<(&str, String)> {
+    let mut rows = Vec::new();
+    for (name, value) in config {
+        let text = match (name.as_str(), value, value.as_i64()) {
+            // The last two are only echoed: every stream is on disk, with the replicas of its topic.
+            ("name" | "num_replicas" | "storage", ..) | (_, Json::Null | Json::Bool(false), _) => continue,
+            ("max_age", _, Some(0)) | (_, _, Some(-1)) => "unlimited".to_owned(),
+            ("max_age" | "duplicate_window", _, Some(nanos)) => {
+                show_duration(Duration::from_nanos(nanos.unsigned_abs()))
+            }
+            (_, Json::String(text), _) => text.clone(),
+            (_, Json::Array(all), _) => all.iter().filter_map(Json::as_str).collect::<Vec<_>>().join(" "),
+            (_, other, _) => other.to_string(),
+        };
+        rows.push((name.as_str(), text));
+    }
+    rows.sort_by_key(|(name, _)| *name != "subjects");
+    rows
+}
