@@ -5,6 +5,7 @@ mod config;
 mod context;
 mod cursor;
 mod dev;
+mod entries;
 mod escapes;
 mod group;
 mod kinds;

@@ -2,7 +2,7 @@
 // an address that is not a node's.
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
-const { PATIENCE, nodes, connect, eventually } = require("./clients");
+const { PATIENCE, nodes, connect, eventually, becomes } = require("./clients");
 
 const address = (path, node = 0) => `http://${nodes[node].admin}/${path && `console/${path}`}`;
 
@@ -31,6 +31,22 @@ function helpers(page) {
         }),
       ),
   };
+}
+
+// The open page fits a narrow dark window and a wide light one, and shows `text` in both.
+async function fits(page, name, text) {
+  for (const [colorScheme, width] of [["dark", 375], ["light", 1280]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    const look = (text) => [
+      document.documentElement.scrollWidth,
+      getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 ? "dark" : "light",
+      document.body.innerText.includes(text),
+    ];
+    await becomes(() => page.evaluate(look, text), [width, colorScheme, true]);
+    const file = `${process.env.SCREENSHOTS}/${name.replace(/\W/g, "-") || "overview"}-${colorScheme}.png`;
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: file, fullPage: true });
+  }
 }
 
 async function run(checks) {
@@ -66,4 +82,4 @@ async function run(checks) {
   process.exit();
 }
 
-module.exports = { address, run };
+module.exports = { address, fits, run };

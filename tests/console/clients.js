@@ -1,5 +1,7 @@
 // The cluster under test, as its clients reach it.
 const assert = require("node:assert/strict");
+const { once } = require("node:events");
+const net = require("node:net");
 const { setTimeout: sleep } = require("node:timers/promises");
 const amqp = require("amqplib");
 const { Kafka, logLevel } = require("kafkajs");
@@ -54,4 +56,39 @@ async function withDeadLetters(channel, queue, bodies, dead, more = {}) {
   await becomes(async () => (await channel.checkQueue(`${queue}.dead`)).messageCount, dead);
 }
 
-module.exports = { PATIENCE, nodes, kafka, connect, v1, eventually, becomes, range, withDeadLetters };
+// A connection to a port of the first node. It sends a text, and returns what has come once that matches `end`.
+async function dial(port) {
+  const [host, number] = nodes[0][port].split(":");
+  const socket = net.connect(Number(number), host).setEncoding("utf8");
+  let received = "";
+  socket.on("data", (text) => (received += text));
+  await once(socket, "connect");
+  return async (text, end) => {
+    received = "";
+    socket.write(text);
+    while (!end.test(received)) await once(socket, "data", { signal: AbortSignal.timeout(PATIENCE) });
+    return received;
+  };
+}
+
+// Returns a function that runs one Redis command, given as its words.
+async function redis() {
+  const send = await dial("redis");
+  const encode = (words) => `*${words.length}\r\n${words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`).join("")}`;
+  return async (...words) => assert.doesNotMatch(await send(encode(words) + encode(["PING"]), /\+PONG\r\n$/), /^-/);
+}
+
+// Returns a function that sends one request to NATS, with a line of headers if there is one.
+async function nats(name) {
+  const send = await dial("nats");
+  await send(`CONNECT ${JSON.stringify({ name, headers: true, verbose: false })}\r\nSUB _INBOX.a 1\r\nPING\r\n`, /PONG/);
+  return async (subject, body, header) => {
+    const headers = header ? `NATS/1.0\r\n${header}\r\n\r\n` : "";
+    const content = headers + (typeof body === "string" ? body : JSON.stringify(body));
+    const line = header ? `HPUB ${subject} _INBOX.a ${Buffer.byteLength(headers)}` : `PUB ${subject} _INBOX.a`;
+    const answer = await send(`${line} ${Buffer.byteLength(content)}\r\n${content}\r\n`, /MSG .*\r\n[^]*\r\n$/);
+    assert.doesNotMatch(answer, /"error"/);
+  };
+}
+
+module.exports = { PATIENCE, nodes, kafka, redis, nats, connect, v1, eventually, becomes, range, withDeadLetters };

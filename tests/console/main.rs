@@ -10,13 +10,25 @@ use serde_json::{Value, json};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
+/// The one script that has clients of Redis and NATS.
+const KINDS: &str = "kinds.js";
+
 fn passes(script: &str, nodes: u16, settings: &[&str]) {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let mut servers = Servers::new(nodes, settings);
+    if script == KINDS {
+        servers = servers.with_redis().with_nats();
+    }
     servers.start_all();
     servers.ready_within(Duration::from_secs(120));
-    let node =
-        |node: &Server| json!({ "pid": node.pid(), "admin": node.admin(), "kafka": node.kafka(), "amqp": node.amqp() });
+    let node = |node: &Server| {
+        let mut ports = json!({ "pid": node.pid(), "admin": node.admin(), "kafka": node.kafka(), "amqp": node.amqp() });
+        if script == KINDS {
+            ports["redis"] = json!(node.redis());
+            ports["nats"] = json!(node.nats());
+        }
+        ports
+    };
     let nodes: Value = servers.nodes.iter().map(node).collect();
     let mut run = Command::new(repository().join("tests/console/run"));
     let status = run.arg(script).env("FLOTILLA_NODES", nodes.to_string()).status().expect("tests/console/run starts");
@@ -27,6 +39,12 @@ fn passes(script: &str, nodes: u16, settings: &[&str]) {
 #[ignore = "test-all: needs chromium and node"]
 fn console_pages_show_a_busy_cluster() {
     passes("pages.js", 3, &["cluster.secret=the secret of the tests", "admin.token=the-token-of-the-tests"]);
+}
+
+#[test]
+#[ignore = "test-all: needs chromium and node"]
+fn console_pages_show_each_kind_of_log_in_its_own_words() {
+    passes(KINDS, 1, &[]);
 }
 
 /// Slow copying keeps a move open while it is steered.

@@ -3,7 +3,7 @@ const assert = require("node:assert/strict");
 const { execFileSync, fork } = require("node:child_process");
 const { readFileSync } = require("node:fs");
 const amqp = require("amqplib");
-const { address, run } = require("./browser");
+const { address, fits, run } = require("./browser");
 const { nodes, v1, eventually, becomes, range, withDeadLetters } = require("./clients");
 
 const MARKUP = `"'></textarea></title><img class=injected src=x>&lt;/../?#`;
@@ -24,22 +24,6 @@ const orders = (round) => ({
     timestamp: String(Date.now() - 600_000),
   })),
 });
-
-// The open page fits a narrow dark window and a wide light one, and shows `text` in both.
-async function fits(page, name, text) {
-  for (const [colorScheme, width] of [["dark", 375], ["light", 1280]]) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize({ width, height: 800 });
-    const look = (text) => [
-      document.documentElement.scrollWidth,
-      getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 ? "dark" : "light",
-      document.body.innerText.includes(text),
-    ];
-    await becomes(() => page.evaluate(look, text), [width, colorScheme, true]);
-    const file = `${process.env.SCREENSHOTS}/${name.replace(/\W/g, "-") || "overview"}-${colorScheme}.png`;
-    if (process.env.SCREENSHOTS) await page.screenshot({ path: file, fullPage: true });
-  }
-}
 
 run({
   async "an empty cluster shows code that connects to it"({ page, open, click, sees, admin, channel }) {
@@ -91,7 +75,8 @@ run({
     await v1("cursors/emails/audit/rules", { set: { "delivery.limit": "3" } });
     await open("queue?queue=emails", 1);
     await page.locator("main header").getByText("Cursors").click();
-    await becomes(async () => (await rows()).map((row) => row.toSpliced(2, 1)), [["audit", "24", "emails", "0", "24", "0", "0", "0"]]);
+    const audit = ["audit", "24", "cursor", "queue emails", "0", "24", "0"];
+    await becomes(async () => (await rows()).map((row) => row.toSpliced(2, 1)), [audit]);
     await open("topic?topic=emails", 2);
     await click("audit");
     await becomes(async () => (await rows("Messages"))[0]?.slice(0, 2), ["20", "unread"]);

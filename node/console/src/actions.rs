@@ -95,11 +95,19 @@ impl Action {
         let subject = ["vhost", "queue", "stream", "cursor", "group", "topic", "exchange", "policy", "connection"]
             .into_iter()
             .filter_map(|name| request.query.get(name));
-        let mut title = subject.fold(self.title.to_owned(), |title, name| format!("{title} · {name}"));
+        let mut title = subject.fold(self.title(request), |title, name| format!("{title} · {name}"));
         if let Some(node) = request.query.get("node") {
             title += &format!(" · node {node}");
         }
         Page { status, ..Page::still(self.section, &title, html! {}, body) }
+    }
+
+    /// Calls the log that the action is about by its kind.
+    fn title(&self, request: &Request) -> String {
+        match request.queue() {
+            Ok(queue) => self.title.replace("queue", &queue.kind().to_string()),
+            Err(_) => self.title.to_owned(),
+        }
     }
 
     fn form(&self, request: &Request) -> Markup {
@@ -135,7 +143,7 @@ impl Action {
             (self.filled(request))
             (plan)
             p.controls {
-                button class=(tone) name="step" value="do" { (self.title) }
+                button class=(tone) name="step" value="do" { (self.title(request)) }
                 @if !self.fields.is_empty() { button name="step" value="form" { "Change" } }
                 (button(self.section, "Back"))
             }

@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{DOCTYPE, Markup, html};
+use model::controller::topology::LogKind;
 use node_core::cluster::ListenerKind;
 
 use super::assets;
@@ -15,22 +16,61 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
 
 /// Page, label, and the path of the icon.
-const SECTIONS: [(&str, &str, &str); 14] = [
-    ("", "Overview", "M1 9h3l2-6 4 10 2-4h3"),
-    ("topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"),
-    ("groups", "Groups", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"),
-    ("cursors", "Cursors", "M1 13h14M5 10L2.5 6h5zM11.5 10L9 6h5z"),
-    ("queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"),
-    ("exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"),
-    ("connections", "Connections", "M6 1v4M10 1v4M4 5h8v3a4 4 0 0 1-8 0zM8 12v3"),
-    ("policies", "Policies", "M8 1.5l5.5 2V8c0 3-2.5 5.5-5.5 6.5C5 13.5 2.5 11 2.5 8V3.5z"),
-    ("vhosts", "Virtual hosts", "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"),
-    ("rafts", "Rafts", "M8 2l6 11H2z"),
-    ("operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"),
-    ("configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"),
-    ("access", "Access", "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7"),
-    ("connect", "Connect", "M2 4l4 4-4 4M8 13h6"),
+type Section = [&'static str; 3];
+
+/// The groups of the menu, each with its heading.
+const MENU: [(&str, &[Section]); 6] = [
+    ("", &[["", "Overview", "M1 9h3l2-6 4 10 2-4h3"]]),
+    (
+        "Data",
+        &[
+            ["topics", "Topics", "M2 3.5h12M2 8h8M2 12.5h10"],
+            ["queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"],
+            ["streams", "Streams", "M1 5.5c3-3 4 3 7 0s4 3 7 0M1 10.5c3-3 4 3 7 0s4 3 7 0"],
+            ["buckets", "Buckets", "M2.5 5h11L12 14H4zM5 5a3 3 0 0 1 6 0"],
+        ],
+    ),
+    (
+        "Consumers",
+        &[
+            ["consumers", "Consumers", "M2 2h4v4H2zM10 2h4v4h-4zM2 10h4v4H2zM10 10h4v4h-4z"],
+            ["connections", "Connections", "M6 1v4M10 1v4M4 5h8v3a4 4 0 0 1-8 0zM8 12v3"],
+        ],
+    ),
+    (
+        "Routing",
+        &[
+            ["exchanges", "Exchanges", "M1 8h14M4 8c5 0 4-5 11-5M4 8c5 0 4 5 11 5"],
+            ["policies", "Policies", "M8 1.5l5.5 2V8c0 3-2.5 5.5-5.5 6.5C5 13.5 2.5 11 2.5 8V3.5z"],
+            ["vhosts", "Virtual hosts", "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"],
+        ],
+    ),
+    (
+        "Cluster",
+        &[
+            ["rafts", "Rafts", "M8 2l6 11H2z"],
+            ["operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"],
+            ["configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"],
+        ],
+    ),
+    (
+        "Access",
+        &[
+            ["access", "Access", "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7"],
+            ["connect", "Connect", "M2 4l4 4-4 4M8 13h6"],
+        ],
+    ),
 ];
+
+/// The entry of the menu under which a kind of log is listed.
+pub fn section_of(kind: LogKind) -> &'static str {
+    match kind {
+        LogKind::Topic => "topics",
+        LogKind::Queue => "queues",
+        LogKind::RabbitStream | LogKind::RedisStream | LogKind::JetStream => "streams",
+        LogKind::Bucket => "buckets",
+    }
+}
 
 pub struct Page {
     pub status: StatusCode,
@@ -110,13 +150,23 @@ impl Page {
     }
 
     fn navigation(&self, request: &Request) -> Markup {
+        let current = if matches!(self.section, "groups" | "cursors") { "consumers" } else { self.section };
         html! {
             nav aria-label="Sections" {
                 p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.rooms.node_id()) } }
-                @for (page, label, icon) in SECTIONS {
-                    a href=(url(page, &[])) aria-current=[(page == self.section).then_some("page")] {
-                        svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
-                        (label)
+                form role="search" action="search" {
+                    input type="search" name="find" value=(request.text("find")) placeholder="Search names"
+                        aria-label="Search all names";
+                }
+                @for (heading, sections) in MENU {
+                    div.group role="group" aria-label=[(!heading.is_empty()).then_some(heading)] {
+                        @if !heading.is_empty() { span aria-hidden="true" { (heading) } }
+                        @for [page, label, icon] in sections {
+                            a href=(url(page, &[])) aria-current=[(*page == current).then_some("page")] {
+                                svg viewBox="0 0 16 16" aria-hidden="true" { path d=(icon) {} }
+                                (label)
+                            }
+                        }
                     }
                 }
             }

@@ -14,6 +14,8 @@ mod nodes;
 mod overview;
 mod queues;
 mod record;
+mod search;
+mod streams;
 mod topics;
 mod vhosts;
 
@@ -51,7 +53,10 @@ const ALL: &[Listed] = &[
     page("cursors", RequiredAccess::VIEW, |request| cursors::list(request).boxed()),
     page("cursor", RequiredAccess::READ_MESSAGES, |request| cursors::one(request).boxed()),
     page("queues", RequiredAccess::VIEW, |request| queues::list(request).boxed()),
-    page("queue", RequiredAccess::READ_MESSAGES, |request| queues::one(request).boxed()),
+    page("queue", RequiredAccess::READ_MESSAGES, |request| streams::one(request).boxed()),
+    page("streams", RequiredAccess::VIEW, |request| streams::list(request, "streams", "Streams").boxed()),
+    page("buckets", RequiredAccess::VIEW, |request| streams::list(request, "buckets", "Buckets").boxed()),
+    page("search", RequiredAccess::VIEW, |request| search::page(request).boxed()),
     page("rafts", RequiredAccess::VIEW, |request| cluster::rafts(request).boxed()),
     page("node", RequiredAccess::VIEW, |request| nodes::one(request).boxed()),
     page("connections", RequiredAccess::VIEW, |request| connections::list(request).boxed()),

@@ -87,8 +87,10 @@ fn column(counts: StateCounts) -> Markup {
     }
 }
 
-/// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind.
-pub fn bindings(vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
+/// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind, and nor
+/// does a stream's subject, which only NATS' clients change.
+pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
+    let image = request.rooms.image();
     let node = |kind: &str, name: &str| {
         html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (name) } }
     };
@@ -97,16 +99,19 @@ pub fn bindings(vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup 
             div.tree {
                 (node("exchange", &from_one[0].source))
                 ul { @for binding in from_one {
+                    @let subject = image.subject_of(vhost, binding);
                     li {
                         span.edge { code {
-                            (binding.key)
+                            (subject.unwrap_or(&binding.key))
                             @for (name, value) in binding.arguments.iter() { " " (name) "=" (value) }
                         } }
                         @match &binding.destination {
                             Destination::Queue(name) => { (node("queue", name)) }
                             Destination::Exchange(name) => { (node("exchange", name)) }
                         }
-                        @if can_unbind { a.unbind href=(unbind_url(vhost, binding)) { "Unbind" } }
+                        @if can_unbind && subject.is_none() {
+                            a.unbind href=(unbind_url(vhost, binding)) { "Unbind" }
+                        }
                     }
                 } }
             }

@@ -1,24 +1,101 @@
-//! Records as rows of a table, for browsing, searching, the live tail and queues.
+//! Records as rows of a table, for browsing, searching, the live tail and queues. Those of a Redis stream, a JetStream
+//! stream or a bucket appear as its own clients see them.
 
 use maud::{Markup, html};
+use model::controller::Topic;
+use node_core::access::{Permit, Read};
+use node_core::cursors::StreamHandle;
 use node_core::log::{LastDeath, RecordView};
+use node_core::queues::{EntryForm, EntryReport};
 
-use super::text::{bytes, reason, record_url, time};
-use super::widgets::numbers;
+use super::failure::Result;
+use super::request::Request;
+use super::text::{bytes, reason, record_url, time, url};
+use super::widgets::{badge, numbers};
 
-pub const HEADS: [&str; 6] = ["#Partition", "#Offset", "Time", "Key", "Value", "#Size"];
+/// A stream or a bucket whose entries the caller may read.
+pub struct Entries {
+    pub form: EntryForm,
+    pub stream: Permit<Read, StreamHandle>,
+    topic: String,
+}
 
-pub fn rows(topic: &str, records: &[RecordView]) -> Markup {
-    html! {
-        @for record in records {
+impl Entries {
+    /// `None` for another kind of log, and for a caller that may not read the entries.
+    pub fn of(request: &Request, topic: &Topic) -> Option<Self> {
+        let queue = request.rooms.image().queue_of_topic(topic.id)?.clone();
+        let form = EntryForm::of(queue.kind())?;
+        let stream = request.rooms.queues.readable_stream(&request.caller, &queue)?;
+        Some(Self { form, stream, topic: topic.name.clone() })
+    }
+
+    pub fn heads(&self) -> &'static [&'static str] {
+        match self.form {
+            EntryForm::Redis => &["ID", "Time", "Fields", "#Size"],
+            EntryForm::JetStream => &["#Sequence", "Subject", "Time", "Data", "#Size"],
+            EntryForm::Bucket => &["Key", "#Revision", "Operation", "Time", "Value", "#Size"],
+        }
+    }
+
+    pub fn row(&self, entry: &EntryReport) -> Markup {
+        let id = html! { a href=(record_url(&self.topic, 0, entry.offset)) { (entry.id) } };
+        let subject = entry.subject.as_deref().unwrap_or_default();
+        let queue = self.stream.queue();
+        let only = url("queue", &[("vhost", &queue.vhost), ("queue", &queue.name), ("filter", subject)]);
+        html! {
             tr.record {
-                td.number { (record.partition) }
-                td.number { a href=(record_url(topic, record.partition, record.offset)) { (record.offset) } }
-                td.time { (time(record.timestamp_ms)) }
-                td.key { (nullable(record.key.as_deref())) }
-                td.value { (nullable(record.value.as_deref())) }
-                (numbers(&[bytes(record.value_bytes)]))
+                @match self.form {
+                    EntryForm::Redis => { td.time { (id) } }
+                    EntryForm::JetStream => { td.number { (id) } td.name { a href=(only) { (subject) } } }
+                    EntryForm::Bucket => {
+                        @let operation = entry.operation.as_deref().unwrap_or_default();
+                        td.name { a href=(only) title="History" { (subject) } }
+                        td.number { (id) }
+                        td { (badge(if entry.value.is_some() { "good" } else { "bad" }, operation)) }
+                    }
+                }
+                td.time { (time(entry.time_ms)) }
+                td.value { (self.content(entry)) }
+                (numbers(&[bytes(entry.value_bytes)]))
             }
+        }
+    }
+
+    /// The fields or the value, on one line.
+    pub fn content(&self, entry: &EntryReport) -> Markup {
+        html! {
+            @if self.form == EntryForm::Redis { code { (entry.fields_text()) } }
+            @else if let Some(value) = &entry.value { code { (value) } }
+        }
+    }
+}
+
+pub fn heads(entries: Option<&Entries>) -> &'static [&'static str] {
+    match entries {
+        Some(entries) => entries.heads(),
+        None => &["#Partition", "#Offset", "Time", "Key", "Value", "#Size"],
+    }
+}
+
+/// A row for each record, but none for a deleted entry, which a scan of the log still finds.
+pub async fn rows(request: &Request, topic: &Topic, records: &[RecordView]) -> Result<Vec<Markup>> {
+    let Some(entries) = Entries::of(request, topic) else {
+        return Ok(records.iter().map(|record| row(&topic.name, record)).collect());
+    };
+    let offsets: Vec<i64> = records.iter().map(|record| record.offset).collect();
+    let found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
+    Ok(records.iter().filter_map(|record| found.get(&record.offset)).map(|entry| entries.row(entry)).collect())
+}
+
+fn row(topic: &str, record: &RecordView) -> Markup {
+    html! {
+        tr.record {
+            td.number { (record.partition) }
+            td.number { a href=(record_url(topic, record.partition, record.offset)) { (record.offset) } }
+            td.time { (time(record.timestamp_ms)) }
+            td.key { (nullable(record.key.as_deref())) }
+            td.value { (nullable(record.value.as_deref())) }
+            (numbers(&[bytes(record.value_bytes)]))
         }
     }
 }

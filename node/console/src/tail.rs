@@ -40,9 +40,10 @@ impl Events {
 
         let found = self.request.rooms.log.newest(&mut self.tail).await;
         // The browser reconnects, and is told why the stream has ended.
-        self.request.readable_topic().ok()?;
+        let topic = self.request.readable_topic().ok()?;
+        let rows = records::rows(&self.request, &topic, &found).await.ok()?;
         // A carriage return would end a line of the event.
-        let rows = records::rows(self.request.text("topic"), &found).0.replace('\r', "&#13;");
+        let rows: String = rows.iter().map(|row| row.0.replace('\r', "&#13;")).collect();
         Some((Ok(Event::default().id(self.tail.resume_token()).retry(INTERVAL).data(rows)), self))
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use model::NodeId;
-use model::controller::topology::{DEFAULT_VHOST, Queue};
+use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 pub use node_core::config::units::rounded_bytes as bytes;
@@ -104,6 +104,11 @@ pub fn nodes(nodes: &[NodeId]) -> String {
 pub fn sentence(message: &str) -> String {
     let mut rest = message.trim_end_matches('.').chars();
     format!("{}{}.", rest.next().unwrap_or(' ').to_ascii_uppercase(), rest.as_str())
+}
+
+/// The name of a kind at the start of a title.
+pub fn kind_title(kind: LogKind) -> String {
+    sentence(&kind.to_string()).trim_end_matches('.').to_owned()
 }
 
 /// RabbitMQ's word for a death, explained.

@@ -16,6 +16,7 @@ use node_core::queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDec
 use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys, paragraph};
 use crate::failure::{Failure, Result};
+use crate::frame::section_of;
 use crate::pictures::{arguments_digest, bindings};
 use crate::request::Request;
 use crate::settings;
@@ -135,7 +136,8 @@ async fn delete_topic(request: &Request) -> Result<Step> {
             @if states.len() == topic.partitions.len() { p { "It has up to " (counted(offsets, "record")) "." } }
             @else { p { "A leader does not answer, so the number of records is unknown." } }
             @if let Some(queue) = request.rooms.image().queue_of_topic(topic.id) {
-                p { "The queue " (queue_link(queue)) " lives in this topic, and goes with it." }
+                @let kind = queue.kind().to_string();
+                p { "The " (kind) " " (queue_link(queue)) " lives in this topic, and goes with it." }
             }
         }));
     }
@@ -167,7 +169,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let counts = request.rooms.queues.cursors().queue_stats(&queue).await.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
-            p { "Deletes the queue with its messages and bindings, for good." }
+            p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings, for good." }
             @if let Some(counts) = counts {
                 @let messages = counts.ready + counts.unacked + counts.delayed;
                 p { "It has " (counted(messages, "message")) " and " (counted(counts.consumers, "consumer")) "." }
@@ -175,7 +177,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
         }));
     }
     request.rooms.queues.delete_this_queue(&queue).await?;
-    Ok(Step::Done(format!("Deleted queue {}.", queue.name), url("queues", &[])))
+    Ok(Step::Done(format!("Deleted {} {}.", queue.kind(), queue.name), url(section_of(queue.kind()), &[])))
 }
 
 async fn create_exchange(request: &Request) -> Result<Step> {
@@ -216,7 +218,8 @@ async fn delete_exchange(request: &Request) -> Result<Step> {
 async fn bind(request: &Request) -> Result<Step> {
     let binding = binding(request)?;
     if !request.is_confirmed() {
-        return Ok(Step::Plan(html! { p { "Adds this binding:" } (bindings(request.vhost(), &[&binding], false)) }));
+        let picture = bindings(request, request.vhost(), &[&binding], false);
+        return Ok(Step::Plan(html! { p { "Adds this binding:" } (picture) }));
     }
     request.rooms.queues.bind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
@@ -239,7 +242,7 @@ async fn unbind(request: &Request) -> Result<Step> {
 
     if !request.is_confirmed() {
         return Ok(Step::Warning(
-            html! { p { "Removes this binding:" } (bindings(request.vhost(), &[&binding], false)) },
+            html! { p { "Removes this binding:" } (bindings(request, request.vhost(), &[&binding], false)) },
         ));
     }
     request.rooms.queues.unbind(&request.caller, request.vhost(), binding).await?;
@@ -265,6 +268,7 @@ fn binding(request: &Request) -> Result<Binding> {
         arguments: arguments(request, ArgumentsOf::Binding, drop)?,
     });
     may_change(request, TopologyChange::Bind(binding.clone()))?;
+    request.rooms.image().check_not_subject(request.vhost(), &binding)?;
     Ok(binding)
 }
 

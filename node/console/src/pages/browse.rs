@@ -8,10 +8,11 @@ use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
+use node_core::queues::EntryQuery;
 
 use crate::failure::Result;
 use crate::frame::Page;
-use crate::records::{HEADS, rows};
+use crate::records::{Entries, heads, rows};
 use crate::request::{POSITIONS, Request};
 use crate::text::{counted, url};
 use crate::widgets::{ROWS, button, incomplete, problem, table};
@@ -28,7 +29,12 @@ const FIELDS: [[&str; 3]; 5] = [
 pub async fn search(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
     let is_search = FIELDS[1..].iter().any(|[name, ..]| request.given(name).is_some());
-    let found = if is_search { step(request, &topic).await } else { browse(request, &topic).await };
+    let entries = Entries::of(request, &topic);
+    let found = match &entries {
+        _ if is_search => step(request, &topic).await,
+        Some(entries) => entry_rows(request, entries).await,
+        None => browse(request, &topic).await,
+    };
     let (status, found) = match found {
         Ok(found) => (StatusCode::OK, found),
         Err(failure) => (failure.status, last_row(problem(&failure.message))),
@@ -43,7 +49,7 @@ pub async fn search(request: &Request) -> Result<Page> {
             button.primary { "Search" }
             small { "From takes " (POSITIONS) ". Looking moves no cursor." }
         }
-        div #found .card { (table(&HEADS, "", found)) }
+        div #found .card { (table(heads(entries.as_ref()), "", found)) }
     };
     let title = format!("Records of {}", topic.name);
     Ok(Page { status, ..Page::still("topics", &title, controls(request, "tail", "Live tail"), body) })
@@ -59,13 +65,28 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
         @if let Some(place) = &page.older { (button(&request.with(&[("older", place), ("newer", "")]), "Older")) }
         (button(&request.with(&[("from", "earliest"), ("older", ""), ("newer", "")]), "Read from the start"))
     };
+    let rows = rows(request, topic, &page.records).await?;
     Ok(html! {
         @if let Some(failure) = page.failure {
             (last_row(incomplete(Some(&format!("records are missing: {failure}")))))
         }
-        (rows(&topic.name, &page.records))
+        @for row in &rows { (row) }
         (last_row(end))
     })
+}
+
+/// The newest entries of a stream or a bucket, or those from the offset `at` back; of one subject or key, if `filter`
+/// names it.
+pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Markup> {
+    let filter = request.given("filter");
+    let query = EntryQuery { from: request.number("at")?, newest_first: true, limit: ROWS, filter };
+    let page = request.rooms.queues.entries(&entries.stream, query).await?;
+    let end = html! {
+        span { @if page.entries.is_empty() { "Nothing found here." } @else { "The newest first." } }
+        @if query.from.is_some() { (button(&request.with(&[("at", "")]), "Newest")) }
+        @if let Some(next) = page.next { (button(&request.with(&[("at", &next.to_string())]), "Older")) }
+    };
+    Ok(html! { @for entry in &page.entries { (entries.row(entry)) } (last_row(end)) })
 }
 
 /// The side and the place that a link named Older or Newer asks for.
@@ -84,8 +105,9 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
     let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
     let wanted = ROWS - before % ROWS;
     let found = request.rooms.log.search(&mut search, wanted).await?;
-    let total = before + found.len();
-    let is_full = found.len() == wanted;
+    let rows = rows(request, topic, &found).await?;
+    let total = before + rows.len();
+    let is_full = rows.len() == wanted;
 
     let end = html! {
         span { (counted(total as u64, "record")) " found. " }
@@ -98,14 +120,15 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
             }
         } @else { "The search is complete." }
     };
-    Ok(html! { (rows(&topic.name, &found)) (last_row(end)) })
+    Ok(html! { @for row in &rows { (row) } (last_row(end)) })
 }
 
 pub fn tail(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     request.tail("")?;
     let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. A busy topic is sampled." });
-    let body = html! { div.card data-events=(beside(request, "events")) { (table(&HEADS, "", end)) } };
+    let heads = heads(Entries::of(request, &topic).as_ref());
+    let body = html! { div.card data-events=(beside(request, "events")) { (table(heads, "", end)) } };
     let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(request, "records", "Browse")) };
     Ok(Page::still("topics", &format!("Live tail of {}", topic.name), controls, body))
 }
@@ -116,7 +139,7 @@ fn scope(request: &Request, topic: &Topic) -> Markup {
 }
 
 fn last_row(content: Markup) -> Markup {
-    html! { tr { td.last colspan=(HEADS.len()) { div { (content) } } } }
+    html! { tr { td.last colspan=(heads(None).len()) { div { (content) } } } }
 }
 
 /// Another page about the same partitions.

@@ -1,17 +1,20 @@
 //! Named cursors: their counts and lag, their messages, consumers and rules.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 use node_core::access::{Describe, Read};
 use node_core::base::Gathered;
 use node_core::cursors::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
 use node_core::monitor::Lag;
+use node_core::queues::{EntryForm, EntryReport};
 
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
-use crate::records::nullable;
+use crate::records::{Entries, nullable};
 use crate::request::Request;
-use crate::text::{count, counted, cursor_url, known, lag_time, optional, record_url, time};
+use crate::text::{count, counted, cursor_url, known, lag_time, optional, record_url, time, url};
 use crate::widgets::{
     badge, button, card, cursor_link, fields, figures, filter, incomplete, lag_cells, link, narrowed, numbers, problem,
     table,
@@ -59,18 +62,32 @@ pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
     let NamedCursorDetail { cursor, consumers, .. } = request.rooms.queues.cursors().cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
+    let kind = named.stream.queue().kind();
     let peeked = match request.rooms.access.authorize_quietly(&request.caller, Read, named.into_inner()) {
         Some(readable) => Some(request.rooms.queues.cursors().peek_cursor(&readable, from, MESSAGES + 1).await),
         None => None,
     };
 
+    let entries = request.rooms.image().topic(&cursor.topic).and_then(|topic| Entries::of(request, topic));
+    let mut found = BTreeMap::new();
+    if let (Some(entries), Some(Ok(peeked))) = (&entries, &peeked) {
+        let offsets: Vec<i64> = peeked.iter().map(|message| message.offset).collect();
+        found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
+    }
+
     let mut shown = vec![("Behind", lag_time(Lag::of_cursor(&cursor)))];
     shown.extend(counts(&cursor).map(|(label, number)| (label, known(number.map(count)))));
     let body = html! {
+        @if let Some(form) = EntryForm::of(kind) {
+            @let stream = url("queue", &[("vhost", &cursor.vhost), ("queue", &cursor.stream)]);
+            p.notice.plain {
+                "A " (form.cursor_noun()) " of the " (kind.to_string()) " " a.name href=(stream) { (cursor.stream) } "."
+            }
+        }
         (notices(&cursor))
         (figures(&shown))
         @match peeked {
-            Some(Ok(peeked)) => { (messages(request, &cursor, &peeked)) }
+            Some(Ok(peeked)) => { (messages(request, &cursor, &peeked, entries.as_ref(), &found)) }
             Some(Err(error)) => { (problem(&error.to_string())) }
             None => { p.notice.plain { "You may not read the messages of this cursor." } }
         }
@@ -106,7 +123,26 @@ fn notices(cursor: &NamedCursorReport) -> Markup {
     }
 }
 
-fn messages(request: &Request, cursor: &NamedCursorReport, peeked: &[CursorMessage]) -> Markup {
+/// `found` has the messages of a stream or a bucket as its own clients see them, by offset.
+fn messages(
+    request: &Request,
+    cursor: &NamedCursorReport,
+    peeked: &[CursorMessage],
+    entries: Option<&Entries>,
+    found: &BTreeMap<i64, EntryReport>,
+) -> Markup {
+    let form = entries.map(|entries| entries.form);
+    let (first, last) = match form {
+        None => ("#Offset", "Value"),
+        Some(EntryForm::Redis) => ("#ID", "Fields"),
+        Some(EntryForm::JetStream) => ("#Sequence", "Subject and data"),
+        Some(EntryForm::Bucket) => ("#Revision", "Key and value"),
+    };
+    let id = |message: &CursorMessage| match form {
+        None => message.offset.to_string(),
+        Some(EntryForm::Redis) => message.id.clone(),
+        Some(EntryForm::JetStream | EntryForm::Bucket) => (message.offset + 1).to_string(),
+    };
     let rows = html! {
         @for message in peeked.iter().take(MESSAGES) {
             @let tone = match message.state {
@@ -115,11 +151,14 @@ fn messages(request: &Request, cursor: &NamedCursorReport, peeked: &[CursorMessa
                 CursorMessageState::Dead => "dead",
             };
             tr {
-                td.number { a href=(record_url(&cursor.topic, cursor.partition, message.offset)) { (message.offset) } }
+                td.number { a href=(record_url(&cursor.topic, cursor.partition, message.offset)) { (id(message)) } }
                 td { (badge(tone, message.state.word())) }
                 td.name { (optional(message.consumer.clone())) }
                 (numbers(&[optional(message.deliveries.map(count))]))
-                @if let Some(record) = &message.record {
+                @if let (Some(entries), Some(entry)) = (entries, found.get(&message.offset)) {
+                    td.time { (time(entry.time_ms)) }
+                    td.value { @if let Some(subject) = &entry.subject { (subject) " " } (entries.content(entry)) }
+                } @else if let Some(record) = &message.record {
                     td.time { (time(record.timestamp_ms)) }
                     td.value {
                         @if record.value.is_some() || record.headers.is_empty() { (nullable(record.value.as_deref())) }
@@ -130,7 +169,7 @@ fn messages(request: &Request, cursor: &NamedCursorReport, peeked: &[CursorMessa
         }
     };
     let body = html! {
-        (table(&["#Offset", "State", "Consumer", "#Deliveries", "Written", "Value"], "No messages wait here.", rows))
+        (table(&[first, "State", "Consumer", "#Deliveries", "Written", last], "No messages wait here.", rows))
         p.pager {
             @if request.given("from").is_some() { (button(&request.with(&[("from", "")]), "First")) }
             @if let Some(next) = peeked.get(MESSAGES) {

@@ -1,7 +1,7 @@
 //! Exchanges, and their bindings as a picture.
 
 use maud::{Markup, html};
-use model::controller::topology::{DEFAULT_VHOST, Exchange};
+use model::controller::topology::{DEFAULT_VHOST, Exchange, RESERVED};
 use model::exchange::Binding;
 
 use crate::failure::{Failure, Result};
@@ -57,7 +57,13 @@ pub fn one(request: &Request) -> Result<Page> {
         ]))
         (picture(request, &[(request.vhost(), &*exchange)]))
     };
-    let actions = [("publish", "Publish"), ("bind", "Bind"), ("delete-exchange", "Delete")];
+    let mut actions = vec![("bind", "Bind")];
+    if !exchange.spec.internal {
+        actions.insert(0, ("publish", "Publish"));
+    }
+    if !name.starts_with(RESERVED) {
+        actions.push(("delete-exchange", "Delete"));
+    }
     let controls = html! {
         (filter(request))
         @for (page, label) in actions { (button(&url(page, &[("vhost", request.vhost()), ("exchange", name)]), label)) }
@@ -80,7 +86,7 @@ fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
         @for of_vhost in all[shown].chunk_by(|one, other| one.0 == other.0) {
             @let vhost = of_vhost[0].0;
             @if vhost != DEFAULT_VHOST { p.note { "Virtual host " (vhost) } }
-            (bindings(vhost, &of_vhost.iter().map(|(_, binding)| *binding).collect::<Vec<_>>(), true))
+            (bindings(request, vhost, &of_vhost.iter().map(|(_, binding)| *binding).collect::<Vec<_>>(), true))
         }
         (pager)
     };

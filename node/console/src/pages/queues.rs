@@ -10,6 +10,7 @@ use node_core::access::Read;
 use node_core::monitor::ChartTarget;
 use node_core::queues::{
     ArgumentsOf, MessageView, PeekState, QueueConsumer, QueueCursorView, QueueReport, QueueStats, STREAM_IN_NAME_ONLY,
+    config_in_words,
 };
 
 use crate::failure::Result;
@@ -54,7 +55,7 @@ pub async fn list(request: &Request) -> Result<Page> {
             tr {
                 td {
                     (queue_link(queue))
-                    @if queue.is_stream() { " " (badge("plain", "stream")) }
+                    @if queue.is_stream() { " " (badge("plain", &queue.kind().to_string())) }
                     @if stats(queue).is_none() { " " (badge("bad", "the leader does not answer")) }
                 }
                 @for (label, number) in counts(stats(queue)) {
@@ -144,7 +145,7 @@ async fn stream(request: &Request, queue: &Queue) -> Page {
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
     let body = html! {
         (figures(&[("Retained", figure(|stats| stats.counts.ready)), ("Consumers", figure(|stats| stats.counts.consumers))]))
-        p.notice.plain { "This is a stream: each consumer reads from an offset of its own, and reading deletes nothing." }
+        p.notice.plain { "This is a RabbitMQ stream: each consumer reads from its own offset, and deletes nothing." }
         (charts)
         (consumer_table(request, None, &consumers))
         div.pair { (sources(request, queue)) (settings(&report)) }
@@ -152,9 +153,9 @@ async fn stream(request: &Request, queue: &Queue) -> Page {
     let controls = html! {
         (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))
         (button(&url("records", &[("topic", &report.topic)]), "Browse"))
-        @for (page, label) in [("move", "Move"), ("delete-queue", "Delete")] { (button(&queue_url(page, queue), label)) }
+        (button(&queue_url("delete-queue", queue), "Delete"))
     };
-    Page::live("queues", &queue.name, controls, body)
+    Page::live("streams", &queue.name, controls, body)
 }
 
 fn counts(stats: Option<&QueueStats>) -> [(&'static str, Option<u64>); 5] {
@@ -256,7 +257,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
     card("Deaths", body)
 }
 
-fn sources(request: &Request, queue: &Queue) -> Markup {
+pub fn sources(request: &Request, queue: &Queue) -> Markup {
     let image = request.rooms.image();
     let destination = Destination::Queue(queue.name.clone());
     let vhost = image.topology.vhost(&queue.vhost).into_iter();
@@ -264,19 +265,24 @@ fn sources(request: &Request, queue: &Queue) -> Markup {
     let (shown, pager) = paged(request, "bindings", all.len());
     let body = html! {
         @if all.is_empty() { p.empty { "Only the default exchange leads here." } }
-        (bindings(&queue.vhost, &all[shown], true))
+        (bindings(request, &queue.vhost, &all[shown], true))
         (pager)
     };
     card("Bindings", body)
 }
 
-fn settings(report: &QueueReport) -> Markup {
+pub fn settings(report: &QueueReport) -> Markup {
     let mut all = vec![
         ("virtual host".to_owned(), report.vhost.clone()),
         ("topic".to_owned(), report.topic.clone()),
         ("leader".to_owned(), optional(report.leader.map(|node| format!("node {node}")))),
-        ("policy".to_owned(), optional(report.policy.clone())),
     ];
+    if let Some(config) = &report.details.config {
+        all.splice(..0, config_in_words(config).into_iter().map(|(name, value)| (name.to_owned(), value)));
+        return card("Config", fields(&all));
+    }
+
+    all.push(("policy".to_owned(), optional(report.policy.clone())));
     for (owner, values) in [(ArgumentsOf::Policy, &report.policy_definition), (ArgumentsOf::Queue, &report.arguments)] {
         all.extend(values.iter().map(|(name, value)| (name.clone(), argument(owner, name, value))));
     }

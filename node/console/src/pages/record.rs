@@ -11,15 +11,16 @@ use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::log::RecordView;
+use node_core::queues::{EntryForm, EntryReport};
 use serde_json::Value;
 
 use super::browse::{controls, turn};
 use crate::body;
 use crate::failure::{Failure, Result};
 use crate::frame::Page;
-use crate::records::{death, nullable};
+use crate::records::{Entries, death, nullable};
 use crate::request::Request;
-use crate::text::{bytes, count, optional, queue_url, reason, record_url, time, url};
+use crate::text::{bytes, count, kind_title, optional, queue_url, reason, record_url, time, url};
 use crate::widgets::{button, card, fields, incomplete, numbers, queue_link, table};
 
 /// The bytes that are read for the page; as many as a [`RecordView`] has.
@@ -46,10 +47,19 @@ pub async fn page(request: &Request) -> Result<Page> {
     kafka.extend(record.headers.iter().map(|header| (format!("header {}", header.name), header.value.clone())));
     let amqp: Vec<_> = record.amqp.iter().map(|field| (field.name.clone(), field.value.clone())).collect();
 
+    let mut own_view = html! {};
+    let mut has_body = true;
+    if let Some(entries) = Entries::of(request, &topic) {
+        let found = request.rooms.queues.entries_at(&entries.stream, vec![record.offset]).await?;
+        own_view = entry_card(entries.form, found.get(&record.offset));
+        has_body = record.value.is_some();
+    }
+
     let body = html! {
+        (own_view)
         @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
         @if let Err(error) = &value { (incomplete(Some(&format!("the body is shown as text only: {error}")))) }
-        (body_card(&topic, &record, value.as_deref().ok(), request.text("view")))
+        @if has_body { (body_card(&topic, &record, value.as_deref().ok(), request.text("view"))) }
         @if let Some(deaths) = deaths { (death_table(request, queue.map(|queue| &*queue.vhost), &deaths)) }
         div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&amqp))) }
     };
@@ -65,7 +75,7 @@ pub async fn page(request: &Request) -> Result<Page> {
             @if record.offset + 1 < state.end { (beside("newer", record.offset + 1, "Newer")) }
         }
         (controls(request, "records", "Browse"))
-        @if let Some(queue) = queue { (button(&queue_url("queue", queue), "Queue")) }
+        @if let Some(queue) = queue { (button(&queue_url("queue", queue), &kind_title(queue.kind()))) }
     };
     Ok(Page::still("topics", &format!("{}-{partition}, offset {}", topic.name, record.offset), controls, body))
 }
@@ -113,6 +123,27 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
 
     let record = request.rooms.log.record(topic, partition, offset).await?;
     Ok((partition, record))
+}
+
+fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
+    let Some(entry) = entry else {
+        return html! {
+            p.notice.warn { b { "This entry is deleted." } " Only Kafka's clients can still read its record." }
+        };
+    };
+    let (title, id, subject, field) = match form {
+        EntryForm::Redis => ("As Redis sees it", "id", "", "field"),
+        EntryForm::JetStream => ("As NATS sees it", "sequence", "subject", "header"),
+        EntryForm::Bucket => ("As NATS sees it", "revision", "key", "header"),
+    };
+    let mut all = vec![(id.to_owned(), entry.id.clone())];
+    all.extend(entry.subject.clone().map(|text| (subject.to_owned(), text)));
+    all.extend(entry.operation.clone().map(|text| ("operation".to_owned(), text)));
+    all.extend(entry.fields.iter().map(|it| (format!("{field} {}", it.name), it.value.clone())));
+    if entry.more_fields > 0 {
+        all.push((format!("further {field}s"), count(entry.more_fields)));
+    }
+    card(title, fields(&all))
 }
 
 /// `value` is the start of the body; a leader of an older build does not give it.

@@ -52,7 +52,9 @@ pub async fn list(request: &Request) -> Result<Page> {
             tr {
                 td { (link("topic", &topic.name)) }
                 td {
-                    @if let Some(queue) = image.queue_of_topic(topic.id) { div { "queue " (queue_link(queue)) } }
+                    @if let Some(queue) = image.queue_of_topic(topic.id) {
+                        div { (queue.kind().to_string()) " " (queue_link(queue)) }
+                    }
                     @for (group, lag) in readers.iter().take(READERS_MAX) {
                         div { "group " (link("group", group)) span.faint { " lag " (lag_records(*lag)) } }
                     }
@@ -135,7 +137,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         div.pair { (card("Read by", listing.table(empty, cursors))) (configs(request, &topic)) }
         (partitions)
     };
-    let pages = [
+    let mut pages = vec![
         ("records", "Browse"),
         ("tail", "Live tail"),
         ("cursors", "Cursors"),
@@ -143,7 +145,19 @@ pub async fn one(request: &Request) -> Result<Page> {
         ("configure-topic", "Configure"),
         ("delete-topic", "Delete"),
     ];
+    let stream = image.queue_of_topic(topic.id).filter(|queue| queue.is_stream());
+    if topic.is_internal() {
+        pages.retain(|(page, _)| !matches!(*page, "produce" | "delete-topic"));
+    } else if stream.and_then(|queue| image.subject_stream(queue)).is_some_and(|rules| rules.limits.is_sealed) {
+        pages.retain(|(page, _)| *page != "produce");
+    }
     let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
+    let body = html! {
+        @if let Some(queue) = stream {
+            p.notice.plain { "This topic holds the " (queue.kind().to_string()) " " (queue_link(queue)) "." }
+        }
+        (body)
+    };
     Ok(Page::live("topics", &topic.name, controls, body))
 }
 
