@@ -155,14 +155,25 @@ groups:
         annotations:
           summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. That is a bug: report it with the errors in the node's log. A restart resets the count."
           runbook: docs/runbook.md#a-node-reports-a-bug
+      # All kinds of consumer, each under the label group, cursor or queue. A queue that has had no worker for a day may
+      # hold dead letters or retries by design. A node of 0.2.0 has only the metrics of groups and of cursors.
       - alert: GroupLagSeconds
         expr: |
-          max by (cluster_id, group, topic) (flotilla_consumer_group_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
-          or max by (cluster_id, cursor, topic) (flotilla_cursor_lag_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 300
+          max by (cluster_id, group, cursor, queue, topic) (
+            (
+              label_replace(flotilla_consumer_lag_seconds{kind="kafka_group"}, "group", "$1", "consumer", "(.*)")
+              or label_replace(flotilla_consumer_lag_seconds{kind!~"kafka_group|queue"}, "cursor", "$1", "consumer", "(.*)")
+              or label_replace(
+                flotilla_consumer_lag_seconds{kind="queue"} and max_over_time(flotilla_consumer_members{kind="queue"}[1d]) > 0,
+                "queue", "$1", "consumer", "(.*)"
+              )
+              or (flotilla_consumer_group_lag_seconds or flotilla_cursor_lag_seconds) unless on (job, instance) flotilla_ephemeral_consumers
+            ) * on (job, instance) group_left (cluster_id) flotilla:node
+          ) > 300
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ if $labels.group }}Group {{ $labels.group }} has left records of {{ $labels.topic }} unread for {{ $value }} s. `flotilla group describe {{ $labels.group }}` says which member reads them.{{ else }}A message of {{ $labels.topic }} has waited {{ $value }} s for cursor {{ $labels.cursor }}. `flotilla cursor ls {{ $labels.topic }}` says whether it is unread or pending.{{ end }}"
+          summary: "A message of {{ $labels.topic }} has waited {{ $value }} s for {{ if $labels.group }}group {{ $labels.group }}{{ else }}{{ or $labels.cursor $labels.queue }}{{ end }}. `flotilla consumer ls {{ $labels.topic }}` shows the groups, workers and cursors that read it."
           runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupLagGrowing
         expr: |

@@ -39,6 +39,7 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     sh.awaits("flotilla connection ls 2>&1", "warning: node 3 does not answer");
     sh.awaits("flotilla connection close 127.0.0.1:1 2>&1 || true", "there is no connection 127.0.0.1:1");
     shows(admin, "/v1/groups/g", "\"lag_partial\":true");
+    sh.awaits("flotilla consumer ls t | tr -s ' '", "\ng kafka_group t topic / 0 20+? - ");
     shows(admin, "/console/groups", ">20+?<");
     shows(admin, "/console/topics", "lag 20+?");
 
@@ -48,6 +49,7 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     assert_eq!(sh.out("flotilla group ls -o json || echo $?"), "[]\n3\n");
     sh.awaits("flotilla queue ls | tr -s ' '", "jobs jobs - ? ? ? ? ? ? ");
     sh.says("flotilla queue ls", "warning: no leader answers for 1 queue");
+    sh.awaits("flotilla consumer ls | tr -s ' '", "\njobs queue jobs queue / ? ? ? ?\n");
     assert_eq!(totals(admin), json!({ "queues_down": 1 }));
     shows(admin, "/console/groups", "Groups may be missing");
     shows(admin, "/console/queues", ">?<");

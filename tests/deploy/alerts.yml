@@ -340,6 +340,28 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
 
+  - name: consumers of each kind are behind, and so are a watcher and a queue that never had workers
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="kafka_group", consumer="g", topic="t"}', values: 301x9 }
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="redis_group", consumer="r", topic="t"}', values: 301x9 }
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="jetstream_consumer", consumer="j", topic="t"}', values: 300x9 }
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 301x9 }
+      - { series: 'flotilla_consumer_members{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 1 0x8 }
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="queue", consumer="dead", topic="dead"}', values: 301x9 }
+      - { series: 'flotilla_consumer_members{job="pods", instance="a1", kind="queue", consumer="dead", topic="dead"}', values: 0x9 }
+      - { series: 'flotilla_cursor_lag_seconds{job="pods", instance="a1", cursor="watcher", topic="KV_b", partition="0"}', values: 301x9 }
+      - { series: 'flotilla_ephemeral_consumers{job="pods", instance="a1"}', values: 1x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupLagSeconds", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, group, cursor, queue) (ALERTS{alertname="GroupLagSeconds", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{cluster_id="a", group="g"}', value: 1 }
+          - { labels: '{cluster_id="a", cursor="r"}', value: 1 }
+          - { labels: '{cluster_id="a", queue="q"}', value: 1 }
+
   - name: a cursor loses a message, and another lost some long ago
     interval: 1m
     input_series:

@@ -51,7 +51,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("subjects", &["peer", "base", "access", "cluster", "cursors", "queues"]),
     ("backup", &["peer", "base", "access", "cluster"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
-    ("monitor", &["peer", "base", "cluster", "groups", "cursors", "queues"]),
+    ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues"]),
     ("rooms", &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "subjects", "monitor"]),
     ("listening", &["base", "cluster"]),
     ("kafka", &["listening", "base", "access", "log", "cluster", "groups"]),
@@ -62,7 +62,10 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "monitor", "rooms"]),
     ("client", &[]),
     ("bench", &["client", "cli", "cluster", "admin"]),
-    ("cli", &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "admin"]),
+    (
+        "cli",
+        &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "monitor", "admin"],
+    ),
 ];
 
 /// A dependency, and the only places that may name it.

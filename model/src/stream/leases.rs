@@ -22,7 +22,7 @@ pub struct Leases {
     pub expires_ms: Option<i64>,
     /// The subject whose subscribers take the messages.
     pub pushes_to: Option<String>,
-    /// The consumer's configuration in its protocol's own form. Only the door reads it.
+    /// The consumer's configuration in its protocol's own form. Only the door and [`Self::is_ephemeral`] read it.
     #[serde(rename = "note")]
     pub protocol_config: String,
     /// The cursor is opened only while its log has fewer cursors with leases than this.
@@ -101,6 +101,13 @@ impl Leases {
             return Err(ConsumerConflict::Overlap);
         }
         Ok(())
+    }
+
+    /// Whether the cursor goes with its client, as a watcher of a bucket does. A durable consumer may expire too, and
+    /// only its configuration tells it apart.
+    pub fn is_ephemeral(&self) -> bool {
+        let is_durable = |note: serde_json::Value| note.pointer("/config/durable_name").is_some();
+        self.expires_ms.is_some() && !serde_json::from_str(&self.protocol_config).is_ok_and(is_durable)
     }
 
     pub(super) fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {

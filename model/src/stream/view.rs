@@ -236,11 +236,16 @@ impl Cursor {
         })
     }
 
+    /// The lowest offset of a message that is pending with its record.
+    pub fn oldest_pending(&self, stream: &StreamState, extent: Extent) -> Option<i64> {
+        let mut present = self.owners.offsets.runs().flat_map(|(from, to)| stream.present(from.max(extent.start), to));
+        present.next().map(|(first, _)| first)
+    }
+
     pub fn view(&self, stream: &StreamState, extent: Extent) -> NamedCursorView {
         let present = |(from, to): (i64, i64)| stream.present(from.max(extent.start), to);
         let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
-        let first_unread = self.unread(extent).flat_map(present).next();
-        let first_pending = self.owners.offsets.runs().flat_map(present).next();
+        let first_unread = self.unread(extent).flat_map(present).next().map(|(first, _)| first);
 
         let pending = self.owners.by_id.len() as u64;
         let with_record: u64 = self.owners.offsets.runs().map(count).sum();
@@ -258,7 +263,7 @@ impl Cursor {
             rules: self.identity.rules.clone(),
             progress: Progress { lost: self.progress.lost + passed, ..self.progress },
             unread: self.unread(extent).map(count).sum(),
-            oldest: first_unread.into_iter().chain(first_pending).map(|(first, _)| first).min(),
+            oldest: first_unread.into_iter().chain(self.oldest_pending(stream, extent)).min(),
             pending,
             pending_without_record: pending.saturating_sub(with_record),
             pending_ids,

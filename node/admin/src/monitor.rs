@@ -1,12 +1,16 @@
-//! What needs attention, and the history of rates and backlogs.
+//! What needs attention, the consumers, and the history of rates and backlogs.
 
-use axum::Json;
 use axum::extract::State;
-use node_core::monitor::{Backlog, ChartTarget, Finding, Point, Severity, Span};
+use axum::{Extension, Json};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::access::Caller;
+use node_core::base::Gathered;
+use node_core::monitor::{Backlog, ChartTarget, ConsumerList, ConsumerStatus, Finding, Point, Severity, Span};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::gathered::GatheredJson;
 use super::problem::{InQuery, Problem};
 use super::views::{FindingView, Health};
 use super::{groups, queues, topics};
@@ -27,6 +31,17 @@ pub struct WhichHistory {
     /// How far the history reaches back. The default is `hour`.
     #[param(inline)]
     span: Span,
+}
+
+/// Which consumers to list.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct WhichConsumers {
+    /// Only the consumers of this stream, queue or topic.
+    log: Option<String>,
+    /// The virtual host of `log`. The default is `/`.
+    vhost: Option<String>,
 }
 
 /// Something that needs an operator's attention.
@@ -59,10 +74,27 @@ pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
 
 /// What needs attention in the cluster now
 #[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Attention>)))]
-pub async fn findings(State(rooms): State<Rooms>) -> Json<Vec<Attention>> {
-    let survey = rooms.monitor.survey().await;
+pub async fn findings(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Vec<Attention>> {
+    let survey = rooms.monitor.survey(&caller).await;
     let backlogs = survey.backlogs.into_iter().map(Attention::Backlog);
     Json(survey.findings.into_iter().map(Attention::Finding).chain(backlogs).collect())
+}
+
+/// The consumers of all protocols, with what waits for each
+#[utoipa::path(get, path = "/v1/consumers", tag = "health", params(WhichConsumers),
+    responses((status = 200, description = "Kafka's groups, the workers of queues, and the named cursors that the caller may see; the largest backlog first", body = Vec<ConsumerStatus>,
+        headers(("flotilla-incomplete" = String, description = "Present if consumers may be missing, and says why"))),
+        (status = "default", description = "The log does not exist", body = Problem, content_type = "application/problem+json")))]
+pub async fn list_consumers(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InQuery(which): InQuery<WhichConsumers>,
+) -> Result<GatheredJson<ConsumerStatus>, Problem> {
+    let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
+    let topic = which.log.map(|name| rooms.queues.cursors().topic_for(&caller, vhost, &name)).transpose()?;
+    let ConsumerList { rows, lacks } = rooms.monitor.consumers(&caller, topic.as_deref()).await;
+    let lacks = if lacks.is_empty() { None } else { Some(lacks.join("; ")) };
+    Ok(GatheredJson(Gathered { rows, lacks }))
 }
 
 /// The rates and the backlog of the cluster, or of one topic, group or queue

@@ -89,6 +89,7 @@ fn viewing() -> Group {
         .routes(routes!(monitor::health))
         .routes(routes!(monitor::findings))
         .routes(routes!(monitor::history))
+        .routes(routes!(monitor::list_consumers))
         .routes(routes!(describe::cluster))
         .routes(routes!(describe::nodes))
         .routes(routes!(connections::connections))

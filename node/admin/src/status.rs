@@ -5,7 +5,8 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::invariants::{self, InvariantId};
-use node_core::cursors::{CursorFigures, NamedCursorReport};
+use node_core::cursors::{CursorFigures, NamedCursorReport, ReportDepth};
+use node_core::groups::ConsumerGroup;
 use node_core::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
 use node_core::queues::QueueStats;
 use node_core::rooms::Rooms;
@@ -49,15 +50,18 @@ pub async fn metrics(State(rooms): State<Rooms>) -> Response {
     rooms.monitor.show_health();
     rooms.access.show_days_left();
     refresh_rafts(&rooms);
-    tokio::join!(refresh_lags(&rooms), refresh_cursors(&rooms));
+    let (groups, logs) =
+        tokio::join!(rooms.groups.groups_coordinated_here(), rooms.queues.cursors().reports_here(ReportDepth::Ages));
+    rooms.monitor.show_consumers(&groups, &logs);
+    refresh_lags(&rooms, groups);
+    refresh_cursors(&rooms, logs.cursors);
     refresh_queues(&rooms);
     let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     (kind, rooms.metrics().encode()).into_response()
 }
 
 /// Each node reports the lags of the groups that it coordinates, so that each group appears once in the cluster.
-async fn refresh_lags(rooms: &Rooms) {
-    let groups = rooms.groups.groups_coordinated_here().await;
+fn refresh_lags(rooms: &Rooms, groups: Vec<ConsumerGroup>) {
     let lags = &rooms.metrics().lags;
     lags.records.clear();
     lags.seconds.clear();
@@ -75,13 +79,12 @@ async fn refresh_lags(rooms: &Rooms) {
 }
 
 /// Each node reports the named cursors of the logs that it leads.
-async fn refresh_cursors(rooms: &Rooms) {
+fn refresh_cursors(rooms: &Rooms, led: Vec<NamedCursorReport>) {
     let row = |cursor: NamedCursorReport| {
         let CursorFigures { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds, .. } = cursor.figures?;
         let label = CursorLabel { cursor: cursor.name, topic: cursor.topic, partition: cursor.partition };
         Some((label, CursorRow { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds }))
     };
-    let led = rooms.queues.cursors().cursors_led_here().await;
     rooms.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
 }
 

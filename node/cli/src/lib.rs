@@ -12,6 +12,7 @@ pub mod cluster;
 mod common;
 mod completion;
 mod connection;
+mod consumer;
 mod context;
 mod cursor;
 pub mod dev;
@@ -82,6 +83,8 @@ enum Command {
     Policy(policy::Options),
     /// Client connections: ls, close
     Connection(connection::Options),
+    /// Consumers of all protocols: ls
+    Consumer(consumer::Options),
     /// Consumer groups: ls, describe, reset, rebalance, remove, rm
     Group(group::Options),
     /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
@@ -222,6 +225,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Vhost(options) => on_runtime(vhost::run(options)),
         Command::Policy(options) => on_runtime(policy::run(options)),
         Command::Connection(options) => on_runtime(connection::run(options)),
+        Command::Consumer(options) => on_runtime(consumer::run(options)),
         Command::Group(options) => on_runtime(group::run(options)),
         Command::Cursor(options) => on_runtime(cursor::run(options)),
         Command::Cluster(options) => on_runtime(cluster::run(options)),

@@ -6,6 +6,7 @@ mod cluster;
 mod configs;
 mod connect;
 mod connections;
+mod consumers;
 mod cursors;
 mod exchanges;
 mod findings;
@@ -48,9 +49,10 @@ const ALL: &[Listed] = &[
     page("records", RequiredAccess::READ_MESSAGES, |request| browse::search(request).boxed()),
     page("record", RequiredAccess::READ_MESSAGES, |request| record::page(request).boxed()),
     page("download", RequiredAccess::READ_MESSAGES, |request| record::download(request).boxed()),
-    page("groups", RequiredAccess::VIEW, |request| groups::list(request).boxed()),
+    page("consumers", RequiredAccess::VIEW, |request| consumers::list(request).boxed()),
+    page("groups", RequiredAccess::VIEW, |request| consumers::list(request).boxed()),
     page("group", RequiredAccess::VIEW, |request| groups::one(request).boxed()),
-    page("cursors", RequiredAccess::VIEW, |request| cursors::list(request).boxed()),
+    page("cursors", RequiredAccess::VIEW, |request| consumers::list(request).boxed()),
     page("cursor", RequiredAccess::READ_MESSAGES, |request| cursors::one(request).boxed()),
     page("queues", RequiredAccess::VIEW, |request| queues::list(request).boxed()),
     page("queue", RequiredAccess::READ_MESSAGES, |request| streams::one(request).boxed()),

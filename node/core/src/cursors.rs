@@ -44,7 +44,7 @@ pub use named::gateway::handover::Handover;
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
 pub use named::operate::{CursorAddress, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
-pub use named::report::NamedCursorReport;
+pub use named::report::{LogReports, NamedCursorReport, ReportDepth};
 pub use page::{Page, StreamEntry};
 pub use queue::gateway::{GetResult, Subscription, require_cursor};
 pub use queue::view::QueueConsumer;

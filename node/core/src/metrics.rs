@@ -2,6 +2,7 @@
 //! Owns names, units and label bounds: a topic label takes at most `TOPICS_LABELLED_MAX` values, then `other`.
 //! Never global, never read for a decision.
 mod compaction;
+mod consumers;
 mod cursors;
 mod health;
 mod labels;
@@ -26,6 +27,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::compaction::Compaction;
+pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};
 pub use self::cursors::{CursorLabel, CursorRow, Cursors};
 pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
@@ -297,11 +299,14 @@ pub struct Lags {
     pub seconds: Family<LagLabel, Gauge<f64, AtomicU64>>,
     pub members: Family<ConsumerGroupLabel, Gauge>,
     pub cursors: Cursors,
+    /// All kinds of consumer, queues too.
+    pub consumers: Consumers,
 }
 
 impl Lags {
     fn register(&self, registry: &mut Registry) {
         registry.register_collector(Box::new(self.cursors.clone()));
+        registry.register_collector(Box::new(self.consumers.clone()));
         let registry = registry.sub_registry_with_prefix("consumer_group");
         registry.register("lag_records", "Records between the committed offset and the end", self.records.clone());
         let seconds = "Age of the oldest unconsumed record in seconds; 0 without lag";

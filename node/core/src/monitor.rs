@@ -1,7 +1,9 @@
-//! What operators watch: the history of rates and backlogs, and findings about what is wrong now.
+//! What operators watch: consumers, the history of rates and backlogs, and findings about what is wrong now.
 //! Works from any node and only reads: it never moves a cursor and never wakes a partition.
 
 mod bounds;
+mod consumer;
+mod consumers;
 mod finding;
 mod health;
 mod history;
@@ -22,6 +24,8 @@ use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
 pub use crate::peer::tools::{ChartTarget, Point, Span};
+pub use consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
+pub use consumers::ConsumerList;
 pub use finding::{Backlog, Finding, FindingKind, Severity};
 pub use lag::{Lag, lags_by_member};
 pub use survey::Survey;

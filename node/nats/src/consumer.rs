@@ -288,3 +288,18 @@ impl Config {
         metadata.into_iter().filter_map(rule).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_leases_tell_an_ephemeral_consumer_from_a_durable_one_that_expires() {
+        for (durable_name, is_ephemeral) in [("", true), ("billing", false)] {
+            let config =
+                Config { durable_name: durable_name.to_owned(), inactive_threshold: SECOND, ..Config::default() };
+            let leases = Consumer { config, created_ms: 0, digest: 0 }.leases();
+            assert_eq!(leases.ok().map(|leases| leases.is_ephemeral()), Some(is_ephemeral));
+        }
+    }
+}

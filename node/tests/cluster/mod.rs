@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod clocks;
 mod console;
+mod consumers;
 mod digests;
 mod forks;
 mod forming;

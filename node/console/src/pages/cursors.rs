@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use node_core::access::{Describe, Read};
-use node_core::base::Gathered;
 use node_core::cursors::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
 use node_core::monitor::Lag;
 use node_core::queues::{EntryForm, EntryReport};
@@ -15,48 +14,10 @@ use crate::listing::{Key, Listing};
 use crate::records::{Entries, nullable};
 use crate::request::Request;
 use crate::text::{count, counted, cursor_url, known, lag_time, optional, record_url, time, url};
-use crate::widgets::{
-    badge, button, card, cursor_link, fields, figures, filter, incomplete, lag_cells, link, narrowed, numbers, problem,
-    table,
-};
+use crate::widgets::{badge, button, card, fields, figures, link, numbers, problem, table};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
-
-pub async fn list(request: &Request) -> Result<Page> {
-    let topic = request.given("topic").map(|_| request.topic()).transpose()?;
-    let Gathered { rows: mut cursors, lacks } =
-        request.rooms.queues.cursors().gather_cursors(&request.caller, topic.as_deref()).await;
-    let matches = request.filter();
-    cursors.retain(|cursor| matches(&cursor.name) || matches(&cursor.stream));
-
-    let heads = ["Cursor", "#Lag", "#Behind", "Stream", "#Partition", "#Unread", "#Pending", "#Lost", "#Dead"];
-    let mut listing = Listing::new(request, "page", heads);
-    let cursors = listing.page(&cursors, |cursor| {
-        let [records, age] = Key::lag(Lag::of_cursor(cursor));
-        let [unread, pending, lost, dead] = counts(cursor).map(|(_, number)| Key::known(number));
-        let partition = Key::number(cursor.partition);
-        [Key::text(&cursor.name), records, age, Key::text(&cursor.stream), partition, unread, pending, lost, dead]
-    });
-
-    let rows = html! {
-        @for cursor in cursors {
-            tr {
-                td { (cursor_link(cursor)) }
-                (lag_cells(Lag::of_cursor(cursor)))
-                td { (cursor.stream) }
-                td.number { (cursor.partition) }
-                (numbers(&counts(cursor).map(|(_, number)| known(number.map(count)))))
-            }
-        }
-    };
-    let body = html! {
-        (narrowed(request, "topic", "Only the topic"))
-        (incomplete(lacks.as_deref()))
-        div.card { (listing.table("No named cursors found.", rows)) }
-    };
-    Ok(Page::live("cursors", "Named cursors", filter(request), body))
-}
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;

@@ -1,8 +1,9 @@
 //! What needs attention: findings and backlogs, the gravest first, and those of one kind folded into one row.
 
 use maud::{Markup, html};
-use node_core::monitor::{Backlog, Finding, FindingKind, Severity};
+use node_core::monitor::{Backlog, ConsumerKind, Finding, FindingKind, Severity};
 
+use super::consumers;
 use crate::request::Request;
 use crate::text::{count, counted, duration, node_url, sentence, url};
 use crate::widgets::{badge, button, card, paged};
@@ -52,6 +53,8 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
     let (tone, noun) = look(kind);
     let title = match (kind.name, kind.severity) {
         ("bound_reached", _) => "queues or cursors are at a bound",
+        ("consumer_behind", Severity::Note) => "consumers are behind and have no member",
+        ("consumer_behind", _) => "consumers are behind",
         ("dead_letters", _) => "queues hold dead letters",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
@@ -141,5 +144,19 @@ fn backlog(backlog: &Backlog) -> Words {
             advice: "Start a consumer, or purge the queue.".to_owned(),
             link: to_queue(vhost, queue, "Show queue"),
         },
+        Backlog::ConsumerBehind { consumer, consumer_kind, log, lag, members } => {
+            let of_log = if *consumer_kind == ConsumerKind::Queue { String::new() } else { format!(" of {log}") };
+            let amount = format!("{} and {}", counted(lag.records, "message"), duration(lag.ms));
+            let what = sentence(&format!("{consumer_kind} {consumer}{of_log} is {amount} behind"));
+            let advice = match members {
+                0 => "Nobody reads these messages. Start a member, or delete the consumer.",
+                _ => "Check that its members run and acknowledge, or add members.",
+            };
+            Words {
+                what: what.trim_end_matches('.').to_owned(),
+                advice: advice.to_owned(),
+                link: button(&consumers::address(consumer, *consumer_kind, Some(log)), "Show consumer"),
+            }
+        }
     }
 }

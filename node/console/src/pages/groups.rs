@@ -1,7 +1,6 @@
-//! Consumer groups: offsets, the course of the lag, how partitions are shared, and who owns each.
+//! A consumer group: offsets, the course of the lag, how partitions are shared, and who owns each.
 
 use maud::{Markup, html};
-use node_core::base::Gathered;
 use node_core::groups::{ConsumerGroup, PartitionLag};
 use node_core::monitor::{ChartTarget, Lag, lags_by_member};
 
@@ -11,43 +10,10 @@ use crate::listing::{Key, Listing};
 use crate::pictures::history;
 use crate::request::Request;
 use crate::text::{count, known, lag_records, lag_time, optional, rate, record_url, url};
-use crate::widgets::{ROWS, badge, button, card, figures, filter, incomplete, lag_cells, link, numbers};
+use crate::widgets::{ROWS, badge, button, card, figures, lag_cells, link, numbers};
 
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;
-
-pub async fn list(request: &Request) -> Result<Page> {
-    let Gathered { rows: mut groups, lacks } = request.rooms.groups.gather_groups().await;
-    let matches = request.filter();
-    groups.retain(|group| matches(&group.group));
-
-    // The lag stands beside the name, where a narrow window shows it.
-    let heads = ["Group", "#Lag", "#Behind", "#Trend", "State", "#Members", "#Partitions"];
-    let mut listing = Listing::new(request, "page", heads);
-    let groups = listing.page(&groups, |group| {
-        let [records, age] = Key::lag(Lag::of(&group.partitions));
-        let [members, partitions] = [group.members.len(), group.partitions.len()].map(Key::number);
-        let growth = Key::rate(growth(&group.partitions));
-        [Key::text(&group.group), records, age, growth, Key::text(&group.state), members, partitions]
-    });
-
-    let rows = html! {
-        @for group in groups {
-            tr {
-                td { (link("group", &group.group)) }
-                (lag_cells(Lag::of(&group.partitions)))
-                (numbers(&[trend(&group.partitions)]))
-                td { (badge(if group.state == "Stable" { "good" } else { "plain" }, &group.state)) }
-                (numbers(&[group.members.len(), group.partitions.len()].map(count)))
-            }
-        }
-    };
-    let body = html! {
-        (incomplete(lacks.as_deref()))
-        div.card { (listing.table("No consumer groups found.", rows)) }
-    };
-    Ok(Page::live("groups", "Consumer groups", filter(request), body))
-}
 
 pub async fn one(request: &Request) -> Result<Page> {
     let group = request.group().await?;

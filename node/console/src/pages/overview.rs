@@ -1,55 +1,57 @@
 //! The first page: what is wrong and what to do about it, rates, nodes, and the largest backlogs.
 
 use maud::{Markup, html};
-use node_core::monitor::{ChartTarget, Lag, Survey};
+use node_core::monitor::{ChartTarget, ConsumerList};
 
-use super::{connect, findings, nodes};
+use super::{connect, consumers, findings, nodes};
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::pictures::history;
 use crate::request::Request;
-use crate::text::count;
-use crate::widgets::{button, card, incomplete, lag_cells, link, numbers, queue_link, table};
+use crate::text::{count, counted};
+use crate::widgets::{button, card, table};
 
-/// The groups and queues that the page lists.
-const LARGEST: usize = 5;
+/// The consumers that the page lists.
+const LARGEST: usize = 10;
 
 pub async fn page(request: &Request) -> Result<Page> {
     let (survey, charts) =
-        tokio::join!(request.rooms.monitor.survey(), history(request, ChartTarget::Cluster, "Backlog"));
+        tokio::join!(request.rooms.monitor.survey(&request.caller), history(request, ChartTarget::Cluster, "Backlog"));
     let is_empty = request.rooms.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let body = html! {
-        @if survey.findings.is_empty() && survey.backlogs.is_empty() {
-            p.notice.good { b { "All is well." } " Every node serves, and no consumer is behind." }
-        }
+        @if survey.findings.is_empty() && survey.backlogs.is_empty() { (verdict(&survey.consumers)) }
         (findings::list(request, &survey.findings, &survey.backlogs))
         @if is_empty { (connect::examples(request)) } @else { (charts) }
         (nodes::table(request, &survey.nodes))
-        @if !is_empty { (backlogs(&survey)) }
+        @if !is_empty { (backlogs(&survey.consumers)) }
     };
     let controls = html! { (button("create-topic", "Create topic")) (button("create-queue", "Create queue")) };
     Ok(Page::live("", "Overview", controls, body))
 }
 
-fn backlogs(survey: &Survey) -> Markup {
-    let groups = html! {
-        @for group in survey.groups.rows.iter().take(LARGEST) {
-            tr { td { (link("group", &group.group)) } (lag_cells(Lag::of(&group.partitions))) }
-        }
-    };
-    let queues = html! {
-        @for (queue, counts) in survey.queues.rows.iter().take(LARGEST) {
-            tr { td { (queue_link(queue)) } (numbers(&[counts.ready, counts.unacked].map(count))) }
-        }
-    };
-    let no_groups = if survey.groups.lacks.is_some() { "?" } else { "There are no consumer groups." };
-    let no_queues = if survey.queues.lacks.is_some() { "?" } else { "There are no queues." };
+/// What to say without findings. A consumer whose lag is unknown may be behind.
+fn verdict(all: &ConsumerList) -> Markup {
+    let is_known = all.lacks.is_empty() && all.rows.iter().all(|row| row.ephemeral || !row.lag().partial);
     html! {
-        (incomplete(survey.groups.lacks.as_deref()))
-        (incomplete(survey.queues.lacks.as_deref()))
-        div.pair {
-            (card("Largest lags", table(&["Group", "#Lag", "#Behind"], no_groups, groups)))
-            (card("Longest queues", table(&["Queue", "#Ready", "#Unacknowledged"], no_queues, queues)))
-        }
+        @if is_known { p.notice.good { b { "All is well." } " Every node serves, and no consumer is behind." } }
+        @else { p.notice.plain { "Every node serves. The lag of some consumers is not known." } }
     }
+}
+
+fn backlogs(all: &ConsumerList) -> Markup {
+    let lasting = || all.rows.iter().filter(|row| !row.ephemeral);
+    let behind = lasting().filter(|row| row.lag().is_slow()).count();
+    let rows = html! {
+        @for row in lasting().take(LARGEST) { tr { (consumers::cells(row)) (consumers::log_cell(row)) } }
+    };
+    let empty = if all.lacks.is_empty() { "There is no group, queue or cursor." } else { "?" };
+    let body = html! {
+        (table(&["Consumer", "#Lag", "#Behind", "Kind", "Reads"], empty, rows))
+        p.note {
+            a href="consumers" { (counted(all.rows.len() as u64, "consumer")) }
+            @if behind > 0 { ", " (count(behind)) " of them behind by a minute or more" }
+            "."
+        }
+    };
+    html! { (consumers::notices(&all.lacks)) (card("Largest backlogs", body)) }
 }

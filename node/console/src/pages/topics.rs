@@ -8,18 +8,17 @@ use model::controller::{Partition, Source, Topic};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::ConsumerGroup;
 use node_core::log::LogState;
-use node_core::monitor::{ChartTarget, Lag};
+use node_core::monitor::{ChartTarget, ConsumerStatus, Lag};
 
+use super::consumers;
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::pictures::history;
 use crate::request::Request;
 use crate::settings;
-use crate::text::{ABSENT, bytes, count, known, lag_records, optional, url};
-use crate::widgets::{
-    ROWS, badge, button, card, cursor_link, fields, filter, incomplete, lag_cells, leader, link, numbers, queue_link,
-};
+use crate::text::{bytes, count, known, lag_records, optional, url};
+use crate::widgets::{badge, button, card, fields, filter, incomplete, leader, link, numbers, queue_link};
 
 /// The groups named beside a topic in the list.
 const READERS_MAX: usize = 3;
@@ -103,38 +102,28 @@ fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u
 pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let image = request.rooms.image();
-    let queue = image.queue_of_topic(topic.id);
-    let (charts, partitions, groups, named, stats) = tokio::join!(
+    let (charts, partitions, all) = tokio::join!(
         history(request, ChartTarget::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
-        request.rooms.groups.gather_groups(),
-        request.rooms.queues.cursors().gather_cursors(&request.caller, Some(&topic)),
-        async { request.rooms.queues.cursors().queue_stats(queue?).await },
+        request.rooms.monitor.consumers(&request.caller, Some(&topic)),
     );
-    let mut listing = Listing::new(request, "readers", ["Cursor", "#Lag", "#Behind"]);
-    let readers = listing.page(readers(&groups.rows, &topic), |(group, lag)| {
-        let [records, age] = Key::lag(*lag);
-        [Key::text(group), records, age]
+    let mut listing = Listing::new(request, "readers", ["Consumer", "#Lag", "#Behind", "Kind", "#Partition"]);
+    let partition = |reader: &ConsumerStatus| reader.log.as_ref().and_then(|log| log.partition);
+    let readers = listing.page(&all.rows, |reader| {
+        let [records, age] = Key::lag(reader.lag());
+        [Key::text(&reader.name), records, age, Key::text(reader.kind.key()), Key::known(partition(reader))]
     });
-    let cursors = html! {
-        @if let Some(queue) = queue.filter(|queue| !queue.is_stream()) {
-            @let waiting = stats.map(|it| count(it.counts.ready + it.counts.unacked + it.counts.delayed));
-            tr { td { "queue " (queue_link(queue)) } (numbers(&[known(waiting), ABSENT.to_owned()])) }
-        }
-        @for (group, lag) in &readers { tr { td { "group " (link("group", group)) } (lag_cells(*lag)) } }
-        @for cursor in named.rows.iter().take(ROWS) {
-            tr {
-                td { "cursor " (cursor_link(cursor)) span.faint { " of partition " (cursor.partition) } }
-                (lag_cells(Lag::of_cursor(cursor)))
-            }
+    let rows = html! {
+        @for reader in readers {
+            tr { (consumers::cells(reader)) (numbers(&[optional(partition(reader).map(count))])) }
         }
     };
-    let is_whole = groups.lacks.is_none() && named.lacks.is_none();
-    let empty = if is_whole { "No group, cursor or queue reads this topic." } else { "No reader is known." };
+    let empty =
+        if all.lacks.is_empty() { "No group, cursor or queue reads this topic." } else { "No reader is known." };
     let body = html! {
-        (incomplete(groups.lacks.as_deref()))
+        (consumers::notices(&all.lacks))
         (charts)
-        div.pair { (card("Read by", listing.table(empty, cursors))) (configs(request, &topic)) }
+        div.pair { (card("Read by", listing.table(empty, rows))) (configs(request, &topic)) }
         (partitions)
     };
     let mut pages = vec![

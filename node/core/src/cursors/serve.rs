@@ -2,6 +2,7 @@
 //! Invariant: a request whose order matters is queued before the call returns, on both sides.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -16,6 +17,7 @@ use super::queue::standing;
 use super::{Cursors, PEEK_MAX, Work};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Request, Response, Unpublished};
+use crate::peer::streams::{Call, Outcome};
 
 /// Bytes of batches per peek, unless one message is larger.
 const PEEK_BYTES: usize = 1 << 20;
@@ -82,15 +84,7 @@ impl Cursors {
                 bare(self.publish_here(handle, options, floors, parts).map(Response::Appended))
             }
             Request::Letters(letters) => bare(self.take_letters(handle, &letters, parts).map(Response::published)),
-            Request::Stream(call) => Box::pin(async move {
-                match cursors.serve_call(&handle, call).await {
-                    Ok((outcome, parts)) => {
-                        handle.local.traffic().note_fetched(&parts);
-                        (Response::Stream(Ok(outcome)), parts)
-                    }
-                    Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
-                }
-            }),
+            Request::Stream(call) => Box::pin(async move { cursors.serve_stream(&handle, call).await }),
             Request::Load => bare(async move { Response::Stream(cursors.load_here(&handle, parts).await) }),
             Request::Count if handle.queue.is_stream() => {
                 let stats = handle.stats(self.queue_now());
@@ -128,6 +122,21 @@ impl Cursors {
                 handle.of_queue.ask(|responder| Command::Seek { to, responder }).await
             }),
             Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) => bare(ready(Response::NotHere)),
+        }
+    }
+
+    async fn serve_stream(&self, handle: &Handle, call: Call) -> (Response, Vec<Bytes>) {
+        // Gateways also search for their own ends, as for the start of a consumer.
+        let is_read = !matches!(call, Call::Search(..));
+        match self.serve_call(handle, call).await {
+            Ok((outcome, parts)) => {
+                if is_read && let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {
+                    handle.of_named.records_read.fetch_add(page.records.len() as u64, Ordering::Relaxed);
+                }
+                handle.local.traffic().note_fetched(&parts);
+                (Response::Stream(Ok(outcome)), parts)
+            }
+            Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
         }
     }
 

@@ -88,7 +88,7 @@ fn answers() {
             Trimmed: Answered::Trimmed(300);
             Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
             Security: Answered::Security(Report(security()));
-            NamedCursors: Answered::NamedCursors(Report(vec![led_log()]));
+            NamedCursors: Answered::NamedCursors(Report(vec![led_log()])), Answered::NamedCursors(Report(vec![led_queue()]));
             CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
             HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
             ReachedBounds: Answered::ReachedBounds(Report(reached_bounds()));
@@ -258,6 +258,7 @@ fn selection() -> Selection {
 fn led_log() -> LedLog {
     let figures = CursorFigures {
         unread: 1,
+        unfiltered: 0,
         pending: 2,
         pending_without_record: 3,
         lost: 4,
@@ -269,7 +270,16 @@ fn led_log() -> LedLog {
         lag_seconds: Some(1.5),
     };
     let rules = BTreeMap::from([("pins".to_owned(), "true".to_owned())]);
-    LedLog { log: GROUP, cursors: vec![LogCursor { name: "billing".to_owned(), rules, figures: Some(figures) }] }
+    let cursor =
+        LogCursor { name: "billing".to_owned(), rules, figures: Some(figures), has_leases: false, is_ephemeral: false };
+    LedLog { log: GROUP, cursors: vec![cursor], queue_lag_seconds: None }
+}
+
+/// With the fields of peer format 18.
+fn led_queue() -> LedLog {
+    let figures = Some(CursorFigures { unread: 2, unfiltered: 1, ..CursorFigures::default() });
+    let watcher = LogCursor { figures, has_leases: true, is_ephemeral: true, ..led_log().cursors.remove(0) };
+    LedLog { log: GROUP, cursors: vec![watcher], queue_lag_seconds: Some(2.5) }
 }
 
 fn messages() -> Vec<CursorMessage> {

@@ -57,6 +57,26 @@ fn the_cursors_beyond_the_labels_share_their_greatest_lag() {
     assert!(!page.contains("flotilla_cursor_lag_seconds{cursor=\"c000\""), "an unknown lag is not zero");
 }
 
+#[test]
+fn a_slow_consumer_keeps_its_name_among_many() {
+    let metrics = Metrics::new();
+    let row = |number: usize| {
+        let label = ConsumerLabel { kind: "cursor", consumer: format!("c{number:03}"), topic: "t".to_owned() };
+        let lag_seconds = (number > 0).then_some(if number == 299 { 90.0 } else { 1.0 });
+        (label, ConsumerRow { backlog: Some(2), members: None, lag_seconds })
+    };
+    metrics.lags.consumers.show((0..300).map(row).collect(), 0, 60.0);
+
+    let page = metrics.encode();
+    for line in [
+        "lag_seconds{kind=\"cursor\",consumer=\"c299\",topic=\"t\"} 90.0",
+        "backlog_messages{kind=\"cursor\",consumer=\"other\",topic=\"\"} 200.0",
+    ] {
+        assert!(page.contains(&format!("\nflotilla_consumer_{line}\n")), "{line} is not in {page}");
+    }
+    assert!(!page.contains("lag_seconds{kind=\"cursor\",consumer=\"c000\""), "an unknown lag is not zero");
+}
+
 /// The word at the beginning of `text`.
 fn word(text: &str) -> &str {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default()

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::bounds;
+use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::cursors::ReachedBound;
@@ -239,10 +240,12 @@ pub enum Backlog {
     Unacknowledged { vhost: String, queue: String, held_ms: u64 },
     /// A queue has this many ready messages and no consumer.
     Unconsumed { vhost: String, queue: String, messages: u64 },
+    /// A message has waited a minute for a named cursor, or for the workers of a queue.
+    ConsumerBehind { consumer: String, consumer_kind: ConsumerKind, log: ConsumedLog, lag: Lag, members: u64 },
 }
 
 impl Backlog {
-    /// A group or a queue without consumers is only a note: it may be idle by design.
+    /// A consumer without members is only a note: it may be idle by design.
     pub fn kind(&self) -> FindingKind {
         match self {
             Self::DeadLetters { .. } => warning("dead_letters"),
@@ -250,6 +253,10 @@ impl Backlog {
             Self::Unacknowledged { .. } => warning("unacknowledged"),
             Self::GroupBehind { slowest: None, .. } => FindingKind { name: "group_behind", severity: Severity::Note },
             Self::Unconsumed { .. } => FindingKind { name: "unconsumed", severity: Severity::Note },
+            Self::ConsumerBehind { members: 0, .. } => {
+                FindingKind { name: "consumer_behind", severity: Severity::Note }
+            }
+            Self::ConsumerBehind { .. } => warning("consumer_behind"),
         }
     }
 }

@@ -27,11 +27,22 @@ impl Lag {
         rows.iter().fold(Self::default(), Self::with)
     }
 
-    /// Pending messages count, as the records of a group do until it commits.
+    /// Pending messages count, as the records of a group do until it commits; but not those that were removed.
     pub fn of_cursor(cursor: &NamedCursorReport) -> Self {
         let figures = cursor.figures.unwrap_or_default();
         let ms = (figures.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
-        Self { ms, records: figures.unread + figures.pending, partial: figures.lag_seconds.is_none() }
+        let unread = figures.unread.saturating_sub(figures.unfiltered);
+        let records = unread + figures.pending.saturating_sub(figures.pending_without_record);
+        Self { ms, records, partial: figures.lag_seconds.is_none() || figures.unfiltered > 0 }
+    }
+
+    /// The lag of the partitions of both.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            ms: self.ms.max(other.ms),
+            records: self.records + other.records,
+            partial: self.partial || other.partial,
+        }
     }
 
     pub fn is_slow(self) -> bool {
@@ -40,8 +51,7 @@ impl Lag {
 
     fn with(self, row: &PartitionLag) -> Self {
         let ms = (row.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
-        let records = self.records + row.lag.unwrap_or(0).unsigned_abs();
-        Self { ms: self.ms.max(ms), records, partial: self.partial || row.lag.is_none() }
+        self.and(Self { ms, records: row.lag.unwrap_or(0).unsigned_abs(), partial: row.lag.is_none() })
     }
 }
 

@@ -1,19 +1,20 @@
-//! Feeds the history with the logs, queues and consumer groups that this node leads. Reads only counters in memory,
-//! here and on the leaders of the groups' partitions: never a disk, and never through Raft, so sleeping partitions stay
-//! asleep.
+//! Feeds the history with the logs and consumers that this node leads. Reads counters in memory, here and on the
+//! leaders of the groups' partitions, and a log only to count for a filter. Never goes through Raft, so sleeping
+//! partitions stay asleep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::GroupId;
 use model::controller::internal::CONSUMER_OFFSETS;
+use model::controller::topology::LogKind;
 use tokio::time::{Instant, sleep};
 
 use super::Monitor;
+use super::consumer::{ConsumerKind, ConsumerStatus, Totals};
 use super::history::STEP_MS;
-use super::lag::Lag;
 use crate::base::Membership;
-use crate::groups::PartitionLag;
+use crate::cursors::ReportDepth;
 use crate::peer::tools::{ChartTarget, Point};
 
 /// For every so many counters the sampler rests one step longer, which bounds its share of a core.
@@ -27,29 +28,10 @@ struct Counters {
     /// Logs from this one on do not exist yet, so their counters will start at zero.
     next_log: Option<GroupId>,
     ends: BTreeMap<GroupId, u64>,
-    delivered: BTreeMap<GroupId, u64>,
-    /// By group and topic.
-    lags: BTreeMap<(String, String), TopicLag>,
-}
-
-/// Sums over the partitions that a group reads of one topic.
-#[derive(Clone, Copy)]
-struct TopicLag {
-    partitions: usize,
-    end: i64,
-    lag: i64,
-}
-
-impl TopicLag {
-    /// `None` unless the leaders of all partitions have answered.
-    fn of(rows: &[PartitionLag]) -> Option<Self> {
-        let mut sum = Self { partitions: rows.len(), end: 0, lag: 0 };
-        for row in rows {
-            sum.end += row.end?;
-            sum.lag += row.lag?;
-        }
-        Some(sum)
-    }
+    /// By the kind and the name of a consumer, and its topic.
+    totals: BTreeMap<(ConsumerKind, String, String), Totals>,
+    /// The number of queues, named cursors and committed offsets.
+    positions: usize,
 }
 
 /// A count that a reset or a deletion has made negative counts as zero.
@@ -85,11 +67,47 @@ impl Sample {
         }
     }
 
-    fn growth(&self, before: &BTreeMap<GroupId, u64>, log: GroupId, now: u64) -> u64 {
-        match before.get(&log) {
-            Some(before) => now.saturating_sub(*before),
-            None if self.before.next_log.is_some_and(|next| log >= next) => now,
-            None => 0,
+    /// The counters of a log that is newer than the last sample have started at zero.
+    fn is_new(&self, log: GroupId) -> bool {
+        self.before.next_log.is_some_and(|next| log >= next)
+    }
+
+    /// By how much a consumer's totals have grown. While they are unknown, those of the last sample are kept.
+    fn growth(&mut self, consumer: &ConsumerStatus) -> Totals {
+        let Some(log) = &consumer.log else { return Totals::default() };
+        let key = (consumer.kind, consumer.name.clone(), log.topic.clone());
+        let before = self.before.totals.get(&key).copied();
+        let Some(now) = consumer.details.totals else {
+            self.now.totals.extend(before.map(|before| (key, before)));
+            return Totals::default();
+        };
+        self.now.totals.insert(key, now);
+
+        let before = match consumer.details.chart {
+            Some(ChartTarget::Queue(log)) if consumer.kind == ConsumerKind::Queue && self.is_new(log) => {
+                Totals::default()
+            }
+            _ => before.filter(|before| before.partitions == now.partitions).unwrap_or(now),
+        };
+        Totals { written: now.written - before.written, consumed: now.consumed - before.consumed, ..now }
+    }
+
+    fn add_consumer(&mut self, consumer: &ConsumerStatus) {
+        let growth = self.growth(consumer);
+        let consumed = at_least_zero(growth.consumed);
+        let waiting = consumer.lag().records + consumer.details.delayed;
+
+        // The charts of logs have their writes already.
+        let mut charts = vec![(ChartTarget::Cluster, 0)];
+        charts.extend(consumer.details.chart.clone().map(|chart| (chart, 0)));
+        if consumer.kind == ConsumerKind::KafkaGroup {
+            charts.push((ChartTarget::Group(consumer.name.clone()), at_least_zero(growth.written)));
+        }
+        for (chart, written) in charts {
+            if consumer.partial {
+                self.add_gap(chart.clone());
+            }
+            self.add(chart, written, consumed, waiting);
         }
     }
 }
@@ -102,8 +120,7 @@ impl Monitor {
         let mut before = Counters { next_log: Some(self.image().next_group), ..Counters::default() };
         let mut sampled = Instant::now();
         loop {
-            let offsets: usize = before.lags.values().map(|lag| lag.partitions).sum();
-            let steps = 1 + (before.ends.len() + before.delivered.len() + offsets) / COUNTERS_PER_STEP;
+            let steps = 1 + (before.ends.len() + before.positions) / COUNTERS_PER_STEP;
             let now_ms = self.clock.wall_ms();
             let slot = (now_ms + STEP_MS / 2).div_euclid(STEP_MS) + steps.min(STEPS_MAX) as i64;
             sleep(Duration::from_millis((slot * STEP_MS - now_ms).unsigned_abs())).await;
@@ -113,7 +130,7 @@ impl Monitor {
             let mut sample = Sample { before, now, seconds, points: BTreeMap::new(), gaps: BTreeSet::new() };
             self.sample_logs(&mut sample);
             self.sample_leaderless(&mut sample);
-            self.sample_groups(&mut sample).await;
+            self.sample_consumers(&mut sample).await;
 
             let mut history = self.history.lock();
             history.record(slot, &sample.points);
@@ -141,12 +158,6 @@ impl Monitor {
         }
     }
 
-    /// After a pause, a replica may take itself for the leader although heartbeats name its successor, which samples
-    /// the same backlog.
-    fn leads(&self, log: GroupId) -> bool {
-        self.leader(log).node == Some(self.node_id())
-    }
-
     fn sample_logs(&self, sample: &mut Sample) {
         let image = self.image();
         sample.now.next_log = Some(image.next_group);
@@ -154,58 +165,39 @@ impl Monitor {
             let Some(end) = local.raft().partition(|machine| machine.high_watermark().unsigned_abs()) else { continue };
             let log = local.group();
             sample.now.ends.insert(log, end);
-            let written = sample.growth(&sample.before.ends, log, end);
+            let written = match sample.before.ends.get(&log) {
+                Some(before) => end.saturating_sub(*before),
+                None if sample.is_new(log) => end,
+                None => 0,
+            };
             if written > 0 && local.role().is_leader {
                 sample.add(ChartTarget::of_topic(&image, local.placement().id), written, 0, 0);
                 sample.add(ChartTarget::Cluster, written, 0, 0);
             }
+
+            // Only its replicas know that a partition without a leader has named cursors.
+            let has_cursors = local.raft().partition(|machine| machine.stream().cursor_count() > 0) == Some(true);
+            if has_cursors && self.leader(log).node.is_none() {
+                sample.add_gap(ChartTarget::of_topic(&image, local.placement().id));
+            }
         }
 
-        for (queue, stats) in self.queues.cursors().queues_led_here(None) {
-            let log = queue.partition_group;
-            if !self.leads(log) || queue.is_stream() {
-                continue;
+        for (topic, records) in self.queues.cursors().take_records_read() {
+            sample.add(ChartTarget::Cluster, 0, records, 0);
+            // The chart of a queue shows its workers alone.
+            if image.queue_of_topic(topic).is_none_or(|queue| queue.kind() != LogKind::Queue) {
+                sample.add(ChartTarget::of_topic(&image, topic), 0, records, 0);
             }
-            sample.now.delivered.insert(log, stats.traffic.delivered);
-            let consumed = sample.growth(&sample.before.delivered, log, stats.traffic.delivered);
-            let waiting = stats.counts.ready + stats.counts.unacked + stats.counts.delayed;
-            sample.add(ChartTarget::Queue(log), 0, consumed, waiting);
-            sample.add(ChartTarget::Cluster, 0, consumed, waiting);
         }
     }
 
-    async fn sample_groups(&self, sample: &mut Sample) {
-        let image = self.image();
-        for group in self.groups.record_lags_here().await {
-            if !self.groups.shard(&group.group).is_some_and(|shard| self.leads(shard)) {
-                continue;
-            }
-            for rows in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
-                let Some(topic) = image.topic(&rows[0].topic) else { continue };
-                let key = (group.group.clone(), topic.name.clone());
-                let before = sample.before.lags.get(&key).copied().filter(|before| before.partitions == rows.len());
-                let Some(now) = TopicLag::of(rows) else {
-                    // Only the lags that are known count. The rates go on from the last complete sample.
-                    for subject in
-                        [ChartTarget::Group(group.group.clone()), ChartTarget::Topic(topic.id), ChartTarget::Cluster]
-                    {
-                        sample.add(subject.clone(), 0, 0, Lag::of(rows).records);
-                        sample.add_gap(subject);
-                    }
-                    sample.now.lags.extend(before.map(|before| (key, before)));
-                    continue;
-                };
-                let before = before.unwrap_or(now);
-
-                // The group has consumed the records that were written, less the growth of its lag.
-                let written = at_least_zero(now.end - before.end);
-                let consumed = at_least_zero((now.end - before.end) - (now.lag - before.lag));
-                let lag = at_least_zero(now.lag);
-
-                sample.add(ChartTarget::Group(group.group.clone()), written, consumed, lag);
-                sample.add(ChartTarget::Topic(topic.id), 0, consumed, lag);
-                sample.add(ChartTarget::Cluster, 0, consumed, lag);
-                sample.now.lags.insert(key, now);
+    async fn sample_consumers(&self, sample: &mut Sample) {
+        let groups = self.groups.record_lags_here().await;
+        let logs = Box::pin(self.queues.cursors().reports_here(ReportDepth::Counts)).await;
+        for consumer in self.consumers_here(&groups, &logs) {
+            sample.now.positions += consumer.details.totals.map_or(1, |totals| totals.partitions);
+            if !consumer.ephemeral {
+                sample.add_consumer(&consumer);
             }
         }
     }

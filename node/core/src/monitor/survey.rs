@@ -1,26 +1,22 @@
 //! All that needs attention now: the cluster's health, consumers that are behind, and dead letters. Only reads.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
-use model::controller::topology::Queue;
 
 use super::Monitor;
+use super::consumer::{ConsumerKind, ConsumerStatus};
+use super::consumers::ConsumerList;
 use super::finding::{Backlog, Finding};
-use super::lag::{Lag, SLOW_MS, lags_by_member};
-use crate::base::Gathered;
+use super::lag::{Lag, SLOW_MS};
+use crate::access::Caller;
 use crate::cluster::NodeReport;
-use crate::groups::ConsumerGroup;
-use crate::queues::QueueCounts;
+use crate::peer::tools::ChartTarget;
 
 pub struct Survey {
     pub nodes: Vec<NodeReport>,
-    /// The largest lag first.
-    pub groups: Gathered<ConsumerGroup>,
-    /// The longest first.
-    pub queues: Gathered<(Arc<Queue>, QueueCounts)>,
+    pub consumers: ConsumerList,
     /// The gravest first.
     pub findings: Vec<Finding>,
     /// The gravest first.
@@ -28,61 +24,74 @@ pub struct Survey {
 }
 
 impl Monitor {
-    pub fn survey(&self) -> BoxFuture<'_, Survey> {
+    /// Covers the consumers that the caller may see.
+    pub fn survey<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Survey> {
         Box::pin(async move {
-            let (nodes, mut groups, all_stats, routes, reached) = tokio::join!(
+            let (nodes, consumers, routes, reached) = tokio::join!(
                 self.cluster.nodes_with_state(),
-                self.groups.gather_groups(),
-                self.queues.cursors().stats_of_leaders(),
+                self.consumers(caller, None),
                 self.queues.dead_letter_routes(),
                 self.queues.cursors().reached_bounds(),
             );
 
-            let image = self.image();
-            let mut queues = Vec::new();
-            let mut unknown = 0;
-            for queue in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
-                match all_stats.get(&queue.partition_group) {
-                    // What a stream retains waits for nobody.
-                    Some(_) if queue.is_stream() => {}
-                    Some(stats) => queues.push((queue.clone(), stats.counts)),
-                    None => unknown += 1,
-                }
-            }
-            queues.sort_by_key(|(_, counts)| Reverse(counts.ready + counts.unacked));
-            groups.rows.sort_by_key(|group| Reverse(group.lag));
-
             let findings = self.health_of(&nodes, reached).await;
-            let mut backlogs: Vec<Backlog> = groups.rows.iter().filter_map(group_backlog).collect();
-
-            let targets: BTreeSet<_> = routes.iter().map(|route| route.target).collect();
-            for (queue, counts) in &queues {
-                let vhost = queue.vhost.clone();
-                let name = queue.name.clone();
-                let is_unconsumed = counts.ready > 0 && counts.consumers == 0;
-                if is_unconsumed && targets.contains(&queue.partition_group) {
-                    backlogs.push(Backlog::DeadLetters { vhost, queue: name, messages: counts.ready });
-                } else if let Some(held_ms @ SLOW_MS..) = counts.oldest_unacked_ms {
-                    backlogs.push(Backlog::Unacknowledged { vhost, queue: name, held_ms });
-                } else if is_unconsumed {
-                    backlogs.push(Backlog::Unconsumed { vhost, queue: name, messages: counts.ready });
-                }
-            }
-            backlogs.sort_by_key(|backlog| (backlog.kind().severity, backlog.kind().name));
-
-            let lacks = (unknown > 0).then(|| format!("no leader answers for {unknown} of the queues"));
-            Survey { nodes, groups, queues: Gathered { rows: queues, lacks }, findings, backlogs }
+            let dead_letter_queues: BTreeSet<_> = routes.iter().map(|route| ChartTarget::Queue(route.target)).collect();
+            let backlogs = backlogs(&consumers.rows, &dead_letter_queues);
+            Survey { nodes, consumers, findings, backlogs }
         })
     }
 }
 
-fn group_backlog(group: &ConsumerGroup) -> Option<Backlog> {
-    let lag = Lag::of(&group.partitions);
-    if !lag.is_slow() {
-        return None;
+fn backlogs(consumers: &[ConsumerStatus], dead_letter_queues: &BTreeSet<ChartTarget>) -> Vec<Backlog> {
+    let mut backlogs = Vec::new();
+    // A group has one finding for all of its topics.
+    let mut groups = BTreeMap::<&str, (Lag, &ConsumerStatus)>::new();
+    for consumer in consumers.iter().filter(|consumer| !consumer.ephemeral) {
+        match consumer.kind {
+            ConsumerKind::KafkaGroup => {
+                let (lag, _) = groups.entry(&consumer.name).or_insert((Lag::default(), consumer));
+                *lag = lag.and(consumer.lag());
+            }
+            ConsumerKind::Queue => backlogs.extend(of_queue(consumer, dead_letter_queues)),
+            ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor => {
+                backlogs.extend(behind(consumer));
+            }
+        }
     }
 
-    let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
-    let slowest = slowest.map(|(member, _)| member.client_id.clone());
-    Some(Backlog::GroupBehind { group: group.group.clone(), lag, slowest })
+    let mut slow: Vec<_> = groups.into_values().filter(|(lag, _)| lag.is_slow()).collect();
+    slow.sort_by_key(|(lag, _)| Reverse(lag.records));
+    for (lag, group) in slow {
+        backlogs.push(Backlog::GroupBehind { group: group.name.clone(), lag, slowest: group.details.slowest.clone() });
+    }
+    backlogs.sort_by_key(|backlog| (backlog.kind().severity, backlog.kind().name));
+    backlogs
+}
+
+fn of_queue(workers: &ConsumerStatus, dead_letter_queues: &BTreeSet<ChartTarget>) -> Option<Backlog> {
+    let vhost = workers.log.as_ref()?.vhost.clone();
+    let queue = workers.name.clone();
+    let messages = workers.waiting?;
+    let is_unconsumed = messages > 0 && workers.members == Some(0);
+
+    if is_unconsumed && workers.details.chart.as_ref().is_some_and(|chart| dead_letter_queues.contains(chart)) {
+        Some(Backlog::DeadLetters { vhost, queue, messages })
+    } else if let Some(held_ms @ SLOW_MS..) = workers.details.held_ms {
+        Some(Backlog::Unacknowledged { vhost, queue, held_ms })
+    } else if is_unconsumed {
+        Some(Backlog::Unconsumed { vhost, queue, messages })
+    } else {
+        behind(workers)
+    }
+}
+
+fn behind(consumer: &ConsumerStatus) -> Option<Backlog> {
+    let lag = Some(consumer.lag()).filter(|lag| lag.is_slow())?;
+    Some(Backlog::ConsumerBehind {
+        consumer: consumer.name.clone(),
+        consumer_kind: consumer.kind,
+        log: consumer.log.clone()?,
+        lag,
+        members: consumer.members?,
+    })
 }

@@ -1,6 +1,7 @@
 //! What the leader of a log tells operators about its cursors. Plain data; the answers travel as `Report`s.
 use std::collections::BTreeMap;
 
+use model::named::is_default;
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -27,6 +28,9 @@ pub struct ActiveConsumer {
 pub struct LedLog {
     pub log: GroupId,
     pub cursors: Vec<LogCursor>,
+    /// For the log of a queue, how long its oldest message has waited. From peer format 18 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queue_lag_seconds: Option<f64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,6 +39,11 @@ pub struct LogCursor {
     pub rules: BTreeMap<String, String>,
     /// Only a leader has them.
     pub figures: Option<CursorFigures>,
+    /// Both from peer format 18 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_leases: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_ephemeral: bool,
 }
 
 /// Where a named cursor stands.
@@ -42,6 +51,9 @@ pub struct LogCursor {
 pub struct CursorFigures {
     /// Messages that are left to hand out; of a compacted topic, an upper bound.
     pub unread: u64,
+    /// Those of them that the cursor's filter may not pass, since they have yet to be compared with it. Absent if 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unfiltered: u64,
     /// Messages that a consumer has, and has not acknowledged.
     pub pending: u64,
     /// The pending messages whose record has left the log.

@@ -1,4 +1,6 @@
 //! The part of a log's handle that the loops of its stream and its named cursors share.
+use std::sync::atomic::AtomicU64;
+
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -13,6 +15,8 @@ pub(in crate::cursors) struct NamedHandle {
     pub has_letters: Notify,
     /// Notified when the log's need for maintenance may have changed.
     pub needs_maintenance: Notify,
+    /// The records that readers and named cursors have got since the last sample.
+    pub records_read: AtomicU64,
 }
 
 impl NamedHandle {

@@ -8,6 +8,7 @@ mod load;
 mod locate;
 pub(in crate::cursors) mod maintenance;
 mod ordered;
+mod passing;
 mod read;
 mod takes;
 mod turns;

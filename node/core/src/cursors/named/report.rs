@@ -1,13 +1,14 @@
 //! The one report of named cursors, from which lists, pages and metrics are made. Each node answers for the logs that
 //! it leads. Only reads, so a sleeping log stays asleep. Never guesses: without a leader the figures are unknown.
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use model::GroupId;
 use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
-use model::stream::NamedCursorView;
+use model::stream::{Leases, NamedCursorView};
+use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
@@ -22,10 +23,14 @@ use crate::router::LocalPartition;
 
 /// How long one report reads times from logs. The next report goes on, since times are remembered.
 const READING: Duration = Duration::from_secs(1);
+/// How long one report compares messages with filters. The next report goes on, since counts are remembered.
+const FILTERING: Duration = Duration::from_millis(250);
+/// The search for a queue's oldest message passes each delayed one. With more of those, its age is unknown.
+const DELAYED_MAX: u64 = 20_000;
 /// The bytes of one node's answer, of which 50,000 cursors with short names take a third. Further logs are left out.
 const ANSWER_BYTES_MAX: usize = 96 << 20;
 /// The JSON of a cursor without its texts, and the most that a byte of a text becomes.
-const CURSOR_BYTES: usize = 400;
+const CURSOR_BYTES: usize = 480;
 const ESCAPED_BYTES: usize = 6;
 
 /// The times of the cursors' oldest messages, by log and offset, in ms since 1970.
@@ -48,19 +53,57 @@ pub struct NamedCursorReport {
     pub rules: BTreeMap<String, String>,
     /// Null if the partition's leader does not answer, or has no majority.
     pub figures: Option<CursorFigures>,
+    /// Whether unacknowledged messages are handed out again by themselves, as those of a JetStream consumer are.
+    #[serde(default)]
+    pub leases: bool,
+    /// Whether the cursor goes with its client, as a watcher of a bucket does.
+    #[serde(default)]
+    pub ephemeral: bool,
+}
+
+/// What the leaders of some logs report.
+#[derive(Default)]
+pub struct LogReports {
+    pub cursors: Vec<NamedCursorReport>,
+    /// How long the oldest message of each queue has waited, in seconds, where that is known.
+    pub queue_lags: BTreeMap<GroupId, f64>,
+    /// Present if cursors may be missing, and says why.
+    pub lacks: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReportDepth {
+    /// Only a filter makes the report read a log. Ages are unknown, and so are the figures of ephemeral cursors.
+    Counts,
+    Ages,
+}
+
+/// What one report may still read, and the times that it has used.
+struct Reading {
+    times_until: Instant,
+    filtering_left: Duration,
+    times: Times,
 }
 
 impl Cursors {
     /// The cursors that the caller may see, of one topic or of all; by topic, partition and name.
     pub async fn gather_cursors(&self, caller: &Caller, only: Option<&Topic>) -> Gathered<NamedCursorReport> {
+        let LogReports { cursors, lacks, .. } = self.gather_reports(caller, only).await;
+        Gathered { rows: cursors, lacks }
+    }
+
+    /// Like [`Self::gather_cursors`], with the lags of the queues.
+    pub(crate) async fn gather_reports(&self, caller: &Caller, only: Option<&Topic>) -> LogReports {
         let image = self.image();
         // No cursor exists yet, and nodes of an older build would count as silent.
         if image.require(Level::V4).is_err() {
-            return Gathered { rows: Vec::new(), lacks: None };
+            return LogReports::default();
         }
         let of = Selection { topic: only.map(|topic| topic.id), name: None };
-        let answers = self.ask_all(NamedCursors { of: of.clone() }).await.into_iter().flatten();
-        let mut led: BTreeMap<GroupId, Vec<LogCursor>> = answers.map(|led| (led.log, led.cursors)).collect();
+        let answers = self.ask_all(NamedCursors { of: of.clone() }).await;
+        let answers: Vec<LedLog> = answers.into_iter().flatten().collect();
+        let queue_lags = queue_lags(&answers);
+        let mut led: BTreeMap<GroupId, _> = answers.into_iter().map(|led| (led.log, led.cursors)).collect();
 
         let topics = image.topics.values().filter(|it| !it.is_internal() && of.topic.is_none_or(|id| id == it.id));
         let logs: Vec<GroupId> = topics.flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
@@ -76,7 +119,7 @@ impl Cursors {
         }
 
         let lacks = format!("cursors may be missing: no leader answers for {silent} of {} partitions", logs.len());
-        Gathered { rows, lacks: (silent > 0).then_some(lacks) }
+        LogReports { cursors: rows, queue_lags, lacks: (silent > 0).then_some(lacks) }
     }
 
     /// One cursor, if it exists. Only its leader is asked.
@@ -88,20 +131,34 @@ impl Cursors {
         Ok(reports(&self.image(), log, led.cursors, |_| true).pop())
     }
 
-    /// The cursors of the logs that this node leads, so that each appears once in the cluster.
-    pub async fn cursors_led_here(&self) -> Vec<NamedCursorReport> {
-        let logs = self.logs_led_here(&Selection::default()).await;
+    /// Of the logs that this node leads, so that each cursor appears once in the cluster.
+    pub async fn reports_here(&self, depth: ReportDepth) -> LogReports {
+        let logs = self.read_logs(&Selection::default(), depth).await;
         let image = self.image();
-        logs.into_iter().flat_map(|led| reports(&image, led.log, led.cursors, |_| true)).collect()
+        let queue_lags = queue_lags(&logs);
+        let cursors = logs.into_iter().flat_map(|led| reports(&image, led.log, led.cursors, |_| true)).collect();
+        LogReports { cursors, queue_lags, lacks: None }
+    }
+
+    /// The records that readers and named cursors have got from this node since the last call, with their topics.
+    pub(crate) fn take_records_read(&self) -> Vec<(TopicId, u64)> {
+        let leaders = self.0.leaders.lock();
+        let all = leaders.values().map(|it| (it.queue.topic, it.of_named.records_read.swap(0, Ordering::Relaxed)));
+        all.filter(|(_, records)| *records > 0).collect()
+    }
+
+    pub(crate) async fn logs_led_here(&self, of: &Selection) -> Vec<LedLog> {
+        self.read_logs(of, ReportDepth::Ages).await
     }
 
     /// A leader without a majority knows only the last figures, so its log is left out.
-    pub(crate) async fn logs_led_here(&self, of: &Selection) -> Vec<LedLog> {
+    async fn read_logs(&self, of: &Selection, depth: ReportDepth) -> Vec<LedLog> {
         let mut locals = self.router.locals();
         locals.retain(|local| of.topic.is_none_or(|id| id == local.placement().id));
 
-        let until = Instant::now() + READING;
-        let mut times = Times::new();
+        let has_ages = depth == ReportDepth::Ages;
+        let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
+        let mut reading = Reading { times_until, filtering_left: FILTERING, times: Times::new() };
         let mut room = ANSWER_BYTES_MAX;
         let mut logs = Vec::new();
         for local in locals.iter().filter(|local| self.speaks_for(local)) {
@@ -111,21 +168,70 @@ impl Cursors {
 
             let mut cursors = Vec::with_capacity(views.len());
             for view in views {
-                let waited_ms = match view.oldest {
-                    Some(offset) => self.age_ms(local, offset, until, &mut times).await,
-                    None => Some(0),
-                };
-                let lag_seconds = waited_ms.map(|ms| ms as f64 / 1_000.0);
-                let figures = Some(CursorFigures { lag_seconds, ..figures(&view) });
-                cursors.push(LogCursor { rules: view.rules.named(), name: view.name, figures });
+                let mut cursor = log_cursor(&view);
+                if has_ages || !cursor.is_ephemeral {
+                    cursor.figures = Some(self.read_figures(local, &view, &mut reading).await);
+                }
+                cursors.push(cursor);
             }
-            logs.push(LedLog { log: local.group(), cursors });
+            let queue_lag_seconds = if has_ages { self.queue_lag(local, &mut reading).await } else { None };
+            logs.push(LedLog { log: local.group(), cursors, queue_lag_seconds });
         }
 
-        if *of == Selection::default() {
-            *self.0.times.lock() = times;
+        if has_ages && *of == Selection::default() {
+            *self.0.times.lock() = reading.times;
         }
         logs
+    }
+
+    /// A view counts the messages that a filter will skip, so those are taken out here.
+    async fn read_figures(
+        &self,
+        local: &LocalPartition,
+        view: &NamedCursorView,
+        reading: &mut Reading,
+    ) -> CursorFigures {
+        let mut figures = figures(view);
+        let mut oldest = view.oldest;
+        if view.unread > 0 && view.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty()) {
+            let unknown = CursorFigures { unfiltered: view.unread, ..figures };
+            let handle = self.0.leaders.lock().get(&local.group()).cloned();
+            let Some(handle) = handle else { return unknown };
+
+            let passing = Box::pin(self.passing(&handle, &view.name, &mut reading.filtering_left)).await;
+            let Ok(passing) = passing else { return unknown };
+            figures.unread = passing.count + passing.unfiltered;
+            figures.unfiltered = passing.unfiltered;
+            oldest = passing.oldest;
+        }
+
+        figures.lag_seconds = match oldest {
+            Some(offset) => self.age_ms(local, offset, reading).await.map(seconds),
+            None if figures.unfiltered > 0 => None,
+            None => Some(0.0),
+        };
+        figures
+    }
+
+    /// How long the oldest ready or unacknowledged message has waited, a delayed one since it is due. `None` also for
+    /// a log without a queue.
+    async fn queue_lag(&self, local: &LocalPartition, reading: &mut Reading) -> Option<f64> {
+        let now_ms = self.clock().wall_ms();
+        let counts = self.read_cursor(local.group(), |set| set.counts(now_ms))?;
+        if counts.ready == 0 {
+            return Some(0.0);
+        }
+        if counts.delayed > DELAYED_MAX {
+            return None;
+        }
+
+        let oldest = self.read_cursor(local.group(), |set| {
+            let ready = set.priorities().into_iter().filter_map(|priority| set.next_ready(priority, 0, now_ms));
+            ready.min().map(|(offset, _)| (offset, set.exception(offset).not_before))
+        })?;
+        let Some((offset, due_ms)) = oldest else { return Some(0.0) };
+        let age_ms = self.age_ms(local, offset, reading).await?;
+        Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
     }
 
     /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
@@ -135,26 +241,47 @@ impl Cursors {
             && self.leader(local.group()).node == Some(self.node_id())
     }
 
-    async fn age_ms(&self, local: &LocalPartition, offset: i64, until: Instant, times: &mut Times) -> Option<i64> {
+    async fn age_ms(&self, local: &LocalPartition, offset: i64, reading: &mut Reading) -> Option<i64> {
         let key = (local.group(), offset);
-        let known = times.get(&key).copied().or_else(|| self.0.times.lock().get(&key).copied());
+        let known = reading.times.get(&key).copied().or_else(|| self.0.times.lock().get(&key).copied());
         let time_ms = match known {
             Some(time_ms) => time_ms,
-            None if Instant::now() >= until => return None,
+            None if Instant::now() >= reading.times_until => return None,
             None => match self.0.log.timestamp_at(local, offset).await.ok()? {
                 Some(time_ms) => time_ms,
                 // Compaction has dropped all that was left.
                 None => return Some(0),
             },
         };
-        times.insert(key, time_ms);
+        reading.times.insert(key, time_ms);
         Some(self.clock().wall_ms().saturating_sub(time_ms).max(0))
     }
 
     /// The cursors of a log whose leader is silent, as far as this node has a replica.
     fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
         let views = self.router.local(log).and_then(|local| views(&local, None)).unwrap_or_default();
-        views.into_iter().map(|view| LogCursor { rules: view.rules.named(), name: view.name, figures: None }).collect()
+        views.iter().map(log_cursor).collect()
+    }
+}
+
+fn seconds(ms: i64) -> f64 {
+    ms as f64 / 1_000.0
+}
+
+fn queue_lags(logs: &[LedLog]) -> BTreeMap<GroupId, f64> {
+    logs.iter().filter_map(|led| Some((led.log, led.queue_lag_seconds?))).collect()
+}
+
+/// Without figures.
+fn log_cursor(view: &NamedCursorView) -> LogCursor {
+    let leases = view.rules.leases.as_deref();
+    let is_ephemeral = leases.is_some_and(Leases::is_ephemeral);
+    LogCursor {
+        rules: view.rules.named(),
+        name: view.name.clone(),
+        figures: None,
+        has_leases: leases.is_some(),
+        is_ephemeral,
     }
 }
 
@@ -172,10 +299,11 @@ fn encoded_bytes_max(view: &NamedCursorView) -> usize {
     CURSOR_BYTES + ESCAPED_BYTES * (view.name.len() + rules)
 }
 
-/// All but the lag, for which the log must be read.
+/// All but the lag and the effect of a filter, for which the log must be read.
 pub(in crate::cursors) fn figures(view: &NamedCursorView) -> CursorFigures {
     CursorFigures {
         unread: view.unread,
+        unfiltered: 0,
         pending: view.pending,
         pending_without_record: view.pending_without_record,
         lost: view.progress.lost,
@@ -206,6 +334,8 @@ fn reports(
         name: cursor.name,
         rules: cursor.rules,
         figures: cursor.figures,
+        leases: cursor.has_leases,
+        ephemeral: cursor.is_ephemeral,
     };
     cursors.into_iter().map(report).collect()
 }

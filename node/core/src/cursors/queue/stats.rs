@@ -18,16 +18,16 @@ use crate::peer::requests;
 impl Cursors {
     /// All queues of the cluster whose leader answers, with their consumers of every kind.
     pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
-        let (mut all, others) = tokio::join!(self.stats_of_leaders(), self.other_consumers(None));
+        let (mut all, others) = tokio::join!(self.stats_of_leaders(None), self.other_consumers(None));
         for log in others {
             all.entry(log).and_modify(|stats| stats.counts.consumers += 1);
         }
         all
     }
 
-    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages.
-    pub(crate) async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
-        self.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
+    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages; of all, or of one.
+    pub(crate) async fn stats_of_leaders(&self, only: Option<GroupId>) -> BTreeMap<GroupId, QueueStats> {
+        self.ask_all(requests::Queues { only }).await.into_iter().flatten().collect()
     }
 
     /// One queue with its consumers of every kind, if its leader answers.

@@ -21,6 +21,24 @@ pub(in crate::cursors) struct LeaderCache {
     pub(super) used: BTreeMap<CursorRef, Instant>,
     /// The offset below which all unread messages pass a cursor's filter.
     pub(super) filtered: BTreeMap<CursorRef, i64>,
+    /// What reports have counted beyond that offset.
+    pub(super) counted: BTreeMap<CursorRef, Counted>,
+}
+
+/// The stretches of a cursor's unread messages that were compared with these patterns, by their first offsets.
+pub(super) struct Counted {
+    pub(super) patterns: Vec<String>,
+    pub(super) stretches: BTreeMap<i64, CountedStretch>,
+}
+
+/// Some unread messages that follow each other. The count holds for as long as none of them is taken or removed.
+#[derive(Clone, Copy)]
+pub(super) struct CountedStretch {
+    /// The offset after the last of them.
+    pub(super) end: i64,
+    pub(super) unread: u64,
+    pub(super) passing: u64,
+    pub(super) first_passing: Option<i64>,
 }
 
 impl LeaderCache {

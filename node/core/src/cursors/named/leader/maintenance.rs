@@ -115,6 +115,7 @@ impl Handle {
         let mut cache = self.of_named.cache();
         cache.used.retain(|of, _| open.contains(of));
         cache.filtered.retain(|of, _| open.contains(of));
+        cache.counted.retain(|of, _| open.contains(of));
         leasing
     }
 }

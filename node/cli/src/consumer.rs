@@ -1,0 +1,68 @@
+//! `flotilla consumer ls`: Kafka's groups, the workers of queues and the named cursors in one list.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
+use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
+
+use super::output::{UNKNOWN, known, print};
+use super::{Admin, Output, get, segment, terminal};
+
+const HEAD: [&str; 9] = ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS"];
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    /// Only this virtual host
+    #[arg(long, global = true)]
+    vhost: Option<String>,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List groups, queues and named cursors with what waits for each, the largest backlog first
+    #[command(after_help = "Examples:\n  flotilla consumer ls\n  flotilla consumer ls orders")]
+    Ls {
+        /// Only the consumers of this stream, queue or topic
+        log: Option<String>,
+    },
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let Verb::Ls { log } = options.verb;
+    let vhost = options.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
+    let only = log.map(|log| format!("?vhost={}&log={}", segment(vhost), segment(&log)));
+    let response = get(&options.admin.admin, &format!("/v1/consumers{}", only.unwrap_or_default())).await?;
+    let mut consumers: Vec<ConsumerStatus> = response.json()?;
+    if options.vhost.is_some() {
+        consumers.retain(|consumer| consumer.log.as_ref().is_some_and(|log| log.vhost == vhost));
+    }
+
+    print(options.output.output, &consumers, |consumers| {
+        let rows: Vec<_> = consumers.iter().map(row).collect();
+        terminal::table(HEAD, &rows, &["VHOST", "LOG-KIND"])
+    })?;
+    Ok(response.warn_of_lack())
+}
+
+fn row(consumer: &ConsumerStatus) -> [String; 9] {
+    let of_log = |text: fn(&ConsumedLog) -> String| consumer.log.as_ref().map_or_else(|| "-".to_owned(), text);
+    let at_least = |figure: String| if consumer.partial { format!("{figure}+{UNKNOWN}") } else { figure };
+    [
+        consumer.name.clone(),
+        format!("{}{}", consumer.kind.key(), if consumer.ephemeral { ",ephemeral" } else { "" }),
+        of_log(ConsumedLog::to_string),
+        of_log(|log| log.kind.clone()),
+        of_log(|log| log.vhost.clone()),
+        known(consumer.members),
+        known(consumer.waiting.map(|count| at_least(count.to_string()))),
+        if consumer.kind == ConsumerKind::KafkaGroup { "-".to_owned() } else { known(consumer.in_flight) },
+        known(consumer.lag_seconds.map(|seconds| at_least(format!("{seconds:.1}")))),
+    ]
+}

@@ -1,0 +1,114 @@
+//! The consumers of all protocols in one list, and the cells with which other pages show some of them.
+
+use maud::{Markup, html};
+use model::controller::topology::{DEFAULT_VHOST, LogKind};
+use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerList, ConsumerStatus};
+
+use crate::failure::Result;
+use crate::frame::Page;
+use crate::listing::{Key, Listing};
+use crate::request::Request;
+use crate::text::{ABSENT, at_least, count, known, url};
+use crate::widgets::{badge, filter, incomplete, lag_cells, narrowed, numbers};
+
+/// The addresses `groups` and `cursors` show a part of the list.
+pub async fn list(request: &Request) -> Result<Page> {
+    let topic = request.given("topic").map(|_| request.topic()).transpose()?;
+    let ConsumerList { rows: mut consumers, lacks } =
+        request.rooms.monitor.consumers(&request.caller, topic.as_deref()).await;
+    let matches = request.filter();
+    consumers.retain(|it| matches(&it.name) || it.log.as_ref().is_some_and(|log| matches(&log.name)));
+    let is_part = request.page != "consumers";
+    if is_part {
+        consumers.retain(|consumer| part_of(consumer.kind) == request.page);
+    }
+
+    // The lag stands beside the name, where a narrow window shows it.
+    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads", "#Members", "#Waiting", "#In flight"];
+    let mut listing = Listing::new(request, "page", heads);
+    let consumers = listing.page(&consumers, |it| {
+        let [records, age] = Key::lag(it.lag());
+        let log = it.log.as_ref().map_or(Key::Unknown, |log| Key::text(&log.name));
+        let [members, waiting, in_flight] = [it.members, it.waiting, it.in_flight].map(Key::known);
+        [Key::text(&it.name), records, age, Key::text(it.kind.key()), log, members, waiting, in_flight]
+    });
+
+    let rows =
+        html! { @for consumer in consumers { tr { (cells(consumer)) (log_cell(consumer)) (counts(consumer)) } } };
+    let body = html! {
+        @if is_part {
+            p.notice.plain {
+                "Only " (request.page) ". "
+                a href=(url("consumers", &[("topic", request.text("topic"))])) { "Show all kinds" }
+            }
+        }
+        (narrowed(request, "topic", "Only the topic"))
+        (notices(&lacks))
+        div.card { (listing.table("No consumers found.", rows)) }
+    };
+    Ok(Page::live("consumers", "Consumers", filter(request), body))
+}
+
+fn part_of(kind: ConsumerKind) -> &'static str {
+    match kind {
+        ConsumerKind::KafkaGroup => "groups",
+        ConsumerKind::Queue => "queues",
+        ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor => "cursors",
+    }
+}
+
+/// Says what a list of consumers lacks.
+pub fn notices(lacks: &[String]) -> Markup {
+    html! { @for lack in lacks { (incomplete(Some(lack.as_str()))) } }
+}
+
+/// The address of a consumer's own page.
+pub fn address(name: &str, kind: ConsumerKind, log: Option<&ConsumedLog>) -> String {
+    let vhost = log.map_or(DEFAULT_VHOST, |log| log.vhost.as_str());
+    match kind {
+        ConsumerKind::KafkaGroup => url("group", &[("group", name)]),
+        ConsumerKind::Queue => url("queue", &[("vhost", vhost), ("queue", name)]),
+        ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor => {
+            let stream = log.map_or("", |log| log.name.as_str());
+            let partition = log.and_then(|log| log.partition).unwrap_or(0).to_string();
+            url("cursor", &[("vhost", vhost), ("stream", stream), ("partition", &partition), ("cursor", name)])
+        }
+    }
+}
+
+/// The cells under the heads Consumer, Lag, Behind and Kind.
+pub fn cells(consumer: &ConsumerStatus) -> Markup {
+    html! {
+        td { a.name href=(address(&consumer.name, consumer.kind, consumer.log.as_ref())) { (consumer.name) } }
+        (lag_cells(consumer.lag()))
+        td { (consumer.kind.to_string()) @if consumer.ephemeral { " " (badge("plain", "ephemeral")) } }
+    }
+}
+
+/// The cell under the head Reads.
+pub fn log_cell(consumer: &ConsumerStatus) -> Markup {
+    let Some(log) = &consumer.log else { return html! { td.faint { (ABSENT) } } };
+    let kind = LogKind::ALL.into_iter().find(|kind| kind.key() == log.kind).unwrap_or(LogKind::Topic);
+    let address = if kind == LogKind::Topic {
+        url("topic", &[("topic", &log.topic)])
+    } else {
+        url("queue", &[("vhost", &log.vhost), ("queue", &log.name)])
+    };
+    html! {
+        td {
+            span.faint { (kind.to_string()) " " }
+            a.name href=(address) { (log.to_string()) }
+            @if log.vhost != DEFAULT_VHOST { span.faint { " in " (log.vhost) } }
+        }
+    }
+}
+
+fn counts(consumer: &ConsumerStatus) -> Markup {
+    let waiting = consumer.waiting.map(count).map(|figure| if consumer.partial { at_least(figure) } else { figure });
+    let in_flight = if consumer.kind == ConsumerKind::KafkaGroup {
+        ABSENT.to_owned()
+    } else {
+        known(consumer.in_flight.map(count))
+    };
+    numbers(&[known(consumer.members.map(count)), known(waiting), in_flight])
+}

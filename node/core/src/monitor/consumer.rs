@@ -1,0 +1,262 @@
+//! A consumer as lists, findings, charts and metrics see it: one row for a Kafka group on a topic, for the workers of
+//! a queue, or for a named cursor. Plain data, made here from what each room reports. Unknown is never zero.
+
+use std::fmt;
+
+use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
+use model::controller::{Image, Topic};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::lag::{Lag, lags_by_member};
+use crate::cursors::{NamedCursorReport, QueueStats};
+use crate::groups::{ConsumerGroup, PartitionLag};
+use crate::peer::tools::ChartTarget;
+
+/// How a consumer reads its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ConsumerKind {
+    /// A consumer group of Kafka.
+    KafkaGroup,
+    /// The workers of a queue.
+    Queue,
+    /// A named cursor without leases on a Redis stream.
+    RedisGroup,
+    /// A named cursor with leases.
+    JetstreamConsumer,
+    /// Any other named cursor.
+    Cursor,
+}
+
+/// The log that a consumer reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ConsumedLog {
+    /// The name of the stream or queue, or else of the topic.
+    pub name: String,
+    /// `topic`, `queue`, `rabbitmq_stream`, `redis_stream`, `jetstream_stream` or `bucket`.
+    pub kind: String,
+    /// The virtual host of the stream or queue; `/` for another topic.
+    pub vhost: String,
+    /// The name of the topic.
+    pub topic: String,
+    /// The partition of a named cursor; null for other consumers.
+    pub partition: Option<i32>,
+}
+
+/// A consumer of one log. A figure that is not known is null.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ConsumerStatus {
+    /// The name of the group, the queue or the cursor.
+    pub name: String,
+    /// How the consumer reads its log.
+    pub kind: ConsumerKind,
+    /// Null for a Kafka group that reads no topic.
+    pub log: Option<ConsumedLog>,
+    /// The members of a group, the workers of a queue, or the consumers that a cursor knows, connected or not.
+    pub members: Option<u64>,
+    /// The messages that no member has got yet. For a Kafka group, the records beyond its committed offsets.
+    pub waiting: Option<u64>,
+    /// The messages that a member has, and has not acknowledged. For a Kafka group only its members know them.
+    pub in_flight: Option<u64>,
+    /// The age of the oldest message that is waiting or in flight, in seconds; 0 without one.
+    pub lag_seconds: Option<f64>,
+    /// Whether some messages could not be counted, so that `waiting` and `lag_seconds` are at most lower bounds.
+    pub partial: bool,
+    /// Whether the consumer goes with its client, as a watcher of a bucket does. It causes no finding and no alert.
+    pub ephemeral: bool,
+    #[serde(skip)]
+    pub(super) details: Details,
+}
+
+/// What only findings and charts need.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Details {
+    /// The chart of the consumer's log. That of a queue shows its workers alone.
+    pub(super) chart: Option<ChartTarget>,
+    /// `None` for a named cursor, whose reads its log counts.
+    pub(super) totals: Option<Totals>,
+    /// The client id of a group's member that is slow, and furthest behind.
+    pub(super) slowest: Option<String>,
+    /// The age of a queue's oldest unacknowledged delivery.
+    pub(super) held_ms: Option<u64>,
+    /// The messages of a queue that are not due.
+    pub(super) delayed: u64,
+}
+
+/// Sums over a consumer's partitions, whose growth gives its rates.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub(super) partitions: usize,
+    pub(super) written: i64,
+    pub(super) consumed: i64,
+}
+
+impl ConsumerKind {
+    /// The name of the kind in JSON and in labels of metrics.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::KafkaGroup => "kafka_group",
+            Self::Queue => "queue",
+            Self::RedisGroup => "redis_group",
+            Self::JetstreamConsumer => "jetstream_consumer",
+            Self::Cursor => "cursor",
+        }
+    }
+}
+
+/// The name of the kind in a sentence.
+impl fmt::Display for ConsumerKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::KafkaGroup => "Kafka group",
+            Self::Queue => "queue",
+            Self::RedisGroup => "Redis group",
+            Self::JetstreamConsumer => "JetStream consumer",
+            Self::Cursor => "cursor",
+        })
+    }
+}
+
+/// The name of the log. Only a topic has several partitions, so only there the partition is named.
+impl fmt::Display for ConsumedLog {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.partition {
+            Some(partition) if self.kind == LogKind::Topic.key() => write!(out, "{}-{partition}", self.name),
+            _ => out.write_str(&self.name),
+        }
+    }
+}
+
+impl ConsumerStatus {
+    /// The messages that are waiting or in flight, and the age of the oldest.
+    pub fn lag(&self) -> Lag {
+        Lag {
+            ms: (self.lag_seconds.unwrap_or(0.0) * 1_000.0).round() as u64,
+            records: self.waiting.unwrap_or(0) + self.in_flight.unwrap_or(0),
+            partial: self.partial || self.lag_seconds.is_none(),
+        }
+    }
+
+    /// A row whose figures are all unknown.
+    fn unknown(name: &str, kind: ConsumerKind) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            log: None,
+            members: None,
+            waiting: None,
+            in_flight: None,
+            lag_seconds: None,
+            partial: true,
+            ephemeral: false,
+            details: Details::default(),
+        }
+    }
+
+    fn reading(mut self, image: &Image, topic: &Topic, partition: Option<i32>) -> Self {
+        let kind = image.kind_of(topic);
+        let queue = image.queue_of_topic(topic.id);
+        self.log = Some(ConsumedLog {
+            name: queue.map_or(&topic.name, |queue| &queue.name).clone(),
+            kind: kind.key().to_owned(),
+            vhost: queue.map_or(DEFAULT_VHOST, |queue| queue.vhost.as_str()).to_owned(),
+            topic: topic.name.clone(),
+            partition,
+        });
+        if kind != LogKind::Queue || self.kind == ConsumerKind::Queue {
+            self.details.chart = Some(ChartTarget::of_topic(image, topic.id));
+        }
+        self
+    }
+
+    /// A row for each topic that the group reads, or one without a log.
+    pub(super) fn of_group(image: &Image, group: &ConsumerGroup) -> Vec<Self> {
+        let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
+        let row = |partitions: &[PartitionLag]| {
+            let lag = Lag::of(partitions);
+            let slowest = slowest.map(|(member, _)| member.client_id.clone());
+            Self {
+                members: Some(group.members.len() as u64),
+                waiting: at_least(lag.records, lag.partial),
+                lag_seconds: at_least(lag.ms, lag.partial).map(|ms| ms as f64 / 1_000.0),
+                partial: lag.partial,
+                details: Details { totals: Totals::of(partitions), slowest, ..Details::default() },
+                ..Self::unknown(&group.group, ConsumerKind::KafkaGroup)
+            }
+        };
+
+        let mut rows = Vec::new();
+        for partitions in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
+            if let Some(topic) = image.topic(&partitions[0].topic) {
+                rows.push(row(partitions).reading(image, topic, None));
+            }
+        }
+        if rows.is_empty() {
+            rows.push(row(&[]));
+        }
+        rows
+    }
+
+    /// `None` if the queue has been deleted.
+    pub(super) fn of_queue(
+        image: &Image,
+        queue: &Queue,
+        stats: Option<QueueStats>,
+        lag_seconds: Option<f64>,
+    ) -> Option<Self> {
+        let topic = image.topic_by_id(queue.topic)?;
+        let mut row = Self::unknown(&queue.name, ConsumerKind::Queue).reading(image, topic, None);
+        if let Some(QueueStats { counts, traffic, .. }) = stats {
+            row.members = Some(counts.consumers);
+            row.waiting = Some(counts.ready);
+            row.in_flight = Some(counts.unacked);
+            row.lag_seconds = if counts.ready + counts.unacked == 0 { Some(0.0) } else { lag_seconds };
+            row.partial = false;
+            row.details.totals = Some(Totals { partitions: 1, written: 0, consumed: traffic.delivered.cast_signed() });
+            row.details.held_ms = counts.oldest_unacked_ms;
+            row.details.delayed = counts.delayed;
+        }
+        Some(row)
+    }
+
+    /// `None` if the cursor's log has been deleted.
+    pub(super) fn of_cursor(image: &Image, cursor: &NamedCursorReport) -> Option<Self> {
+        let topic = image.topic(&cursor.topic)?;
+        let kind = match image.kind_of(topic) {
+            _ if cursor.leases => ConsumerKind::JetstreamConsumer,
+            LogKind::RedisStream => ConsumerKind::RedisGroup,
+            LogKind::Topic | LogKind::Queue | LogKind::RabbitStream | LogKind::JetStream | LogKind::Bucket => {
+                ConsumerKind::Cursor
+            }
+        };
+
+        let mut row = Self::unknown(&cursor.name, kind).reading(image, topic, Some(cursor.partition));
+        row.ephemeral = cursor.ephemeral;
+        if let Some(figures) = cursor.figures {
+            row.partial = figures.unfiltered > 0;
+            row.members = Some(figures.consumers);
+            row.waiting = at_least(figures.unread.saturating_sub(figures.unfiltered), row.partial);
+            row.in_flight = Some(figures.pending.saturating_sub(figures.pending_without_record));
+            row.lag_seconds = figures.lag_seconds;
+        }
+        Some(row)
+    }
+}
+
+impl Totals {
+    /// `None` unless the leaders of all partitions have answered.
+    fn of(rows: &[PartitionLag]) -> Option<Self> {
+        let mut sum = Self { partitions: rows.len(), written: 0, consumed: 0 };
+        for row in rows {
+            sum.written += row.end?;
+            sum.consumed += row.end? - row.lag?;
+        }
+        Some(sum)
+    }
+}
+
+/// A lower bound of zero says nothing.
+fn at_least(figure: u64, is_partial: bool) -> Option<u64> {
+    Some(figure).filter(|figure| *figure > 0 || !is_partial)
+}

@@ -1,0 +1,126 @@
+//! The one view of consumers: those of the cluster for lists and findings, and this node's share for charts and
+//! metrics. Only reads.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use model::GroupId;
+use model::controller::Topic;
+use model::controller::topology::{LogKind, Queue};
+
+use super::Monitor;
+use super::consumer::ConsumerStatus;
+use super::lag::SLOW_MS;
+use crate::access::Caller;
+use crate::cursors::{LogReports, QueueStats};
+use crate::groups::ConsumerGroup;
+use crate::metrics::{ConsumerLabel, ConsumerRow};
+
+/// A queue, with its statistics if its leader answers.
+type AskedQueue = (Arc<Queue>, Option<QueueStats>);
+
+pub struct ConsumerList {
+    /// The largest backlog first.
+    pub rows: Vec<ConsumerStatus>,
+    /// What may be missing or is unknown, and why; in ASCII.
+    pub lacks: Vec<String>,
+}
+
+impl Monitor {
+    /// The consumers that the caller may see, of one topic or of all.
+    pub fn consumers<'a>(&'a self, caller: &'a Caller, only: Option<&'a Topic>) -> BoxFuture<'a, ConsumerList> {
+        Box::pin(async move {
+            let (groups, queues, logs) = tokio::join!(
+                self.groups.gather_groups(),
+                self.ask_queues(only),
+                self.queues.cursors().gather_reports(caller, only),
+            );
+
+            let mut rows = self.rows(groups.rows.iter(), &queues, &logs);
+            if let Some(topic) = only {
+                rows.retain(|row| row.log.as_ref().is_some_and(|log| log.topic == topic.name));
+            }
+            rows.sort_by_key(|row| Reverse(row.lag().records));
+
+            let mut lacks: Vec<String> = groups.lacks.into_iter().chain(logs.lacks).collect();
+            if let silent @ 1.. = queues.iter().filter(|(_, stats)| stats.is_none()).count() {
+                lacks.push(format!("no leader answers for {silent} of the queues"));
+            }
+            ConsumerList { rows, lacks }
+        })
+    }
+
+    /// Updates the metrics of consumers from the groups that this node coordinates, and the logs that it leads.
+    pub fn show_consumers(&self, groups: &[ConsumerGroup], logs: &LogReports) {
+        let mut ephemeral = 0;
+        let mut rows = BTreeMap::<ConsumerLabel, ConsumerRow>::new();
+        for consumer in self.consumers_here(groups, logs) {
+            if consumer.ephemeral {
+                ephemeral += 1;
+                continue;
+            }
+            let row = ConsumerRow {
+                backlog: consumer.waiting.map(|_| consumer.lag().records),
+                members: consumer.members,
+                lag_seconds: consumer.lag_seconds,
+            };
+            let topic = consumer.log.map(|log| log.topic).unwrap_or_default();
+            let label = ConsumerLabel { kind: consumer.kind.key(), consumer: consumer.name, topic };
+            rows.entry(label).or_default().add(&row);
+        }
+        self.metrics().lags.consumers.show(rows, ephemeral, SLOW_MS as f64 / 1_000.0);
+    }
+
+    /// This node's share, so that each consumer counts once in the cluster.
+    pub(super) fn consumers_here(&self, groups: &[ConsumerGroup], logs: &LogReports) -> Vec<ConsumerStatus> {
+        let mut queues = Vec::new();
+        for (queue, stats) in self.queues.cursors().queues_led_here(None) {
+            if queue.kind() == LogKind::Queue && self.leads(queue.partition_group) {
+                queues.push((queue, Some(stats)));
+            }
+        }
+        let groups = groups.iter().filter(|it| self.groups.shard(&it.group).is_some_and(|shard| self.leads(shard)));
+        self.rows(groups, &queues, logs)
+    }
+
+    /// After a pause, a replica may take itself for the leader although heartbeats name its successor, which reports
+    /// the same backlog.
+    fn leads(&self, log: GroupId) -> bool {
+        self.leader(log).node == Some(self.node_id())
+    }
+
+    /// What a stream retains waits for nobody, so streams are left out.
+    async fn ask_queues(&self, only: Option<&Topic>) -> Vec<AskedQueue> {
+        let cursors = self.queues.cursors();
+        if let Some(topic) = only {
+            let queue = self.image().queue_of_topic(topic.id).filter(|queue| queue.kind() == LogKind::Queue).cloned();
+            let Some(queue) = queue else { return Vec::new() };
+            let stats = cursors.stats_of_leaders(Some(queue.partition_group)).await.into_values().next();
+            return vec![(queue, stats)];
+        }
+
+        let all_stats = cursors.stats_of_leaders(None).await;
+        let image = self.image();
+        let all = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
+        let queues = all.filter(|queue| queue.kind() == LogKind::Queue);
+        queues.map(|queue| (queue.clone(), all_stats.get(&queue.partition_group).copied())).collect()
+    }
+
+    fn rows<'a>(
+        &self,
+        groups: impl Iterator<Item = &'a ConsumerGroup>,
+        queues: &[AskedQueue],
+        logs: &LogReports,
+    ) -> Vec<ConsumerStatus> {
+        let image = self.image();
+        let mut rows: Vec<ConsumerStatus> = groups.flat_map(|group| ConsumerStatus::of_group(&image, group)).collect();
+        for (queue, stats) in queues {
+            let lag_seconds = logs.queue_lags.get(&queue.partition_group).copied();
+            rows.extend(ConsumerStatus::of_queue(&image, queue, *stats, lag_seconds));
+        }
+        rows.extend(logs.cursors.iter().filter_map(|cursor| ConsumerStatus::of_cursor(&image, cursor)));
+        rows
+    }
+}

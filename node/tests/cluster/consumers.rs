@@ -1,0 +1,130 @@
+//! The one view of consumers: its rows, and the findings, charts and metrics that are made of them.
+use model::PartitionIndex;
+use model::stream::{Id, Leases, Rules, WantedId};
+use node::access::{Caller, Permit};
+use node::cursors::{CursorStart, NewEntry, StreamHandle, TakeRequest};
+use node::rooms::Rooms;
+use serde_json::{Value, json};
+
+use crate::cluster::admin::fetch;
+use crate::cluster::inspecting::with_records;
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::World;
+use crate::support::node::until;
+
+/// Waits until the consumer's members, waiting messages and messages in flight are these, and its age is known.
+async fn has(v1: &V1, name: &str, figures: Value) -> Value {
+    let find = |rows: &Value| rows.as_array().unwrap().iter().find(|row| row["name"] == name).cloned();
+    let is_right = |row: Value| {
+        json!([row["members"], row["waiting"], row["in_flight"]]) == figures
+            && row["partial"] == false
+            && row["lag_seconds"].is_number()
+    };
+    find(&v1.until("/v1/consumers", |rows| find(rows).is_some_and(is_right)).await).unwrap()
+}
+
+/// Opens a cursor as JetStream does a consumer with a filter.
+async fn filtered(rooms: &Rooms, stream: &StreamHandle, name: &str, subject: &str, expires_ms: Option<i64>) {
+    let leases = Leases { subjects: vec![subject.to_owned()], pending_max: 10, expires_ms, ..Leases::default() };
+    let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
+    let cursor = Permit::node(stream.cursor(name));
+    rooms.queues.cursors().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
+}
+
+async fn redis_stream(rooms: &Rooms) -> StreamHandle {
+    until("a stream", || async {
+        rooms.queues.create_stream(&Caller::owner(), "jobs").await.ok()?;
+        rooms.queues.stream("jobs").ok()?
+    })
+    .await
+}
+
+/// The entry gets an id of the year 1970.
+async fn add(rooms: &Rooms, stream: &StreamHandle, subject: &str, seq: u64) {
+    let id = WantedId::Exactly(Id { ms: 1, seq });
+    let entry = NewEntry { key: Some(subject.as_bytes()), value: None, headers: &[], id, once: None };
+    rooms.queues.cursors().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_consumer_is_found_behind_but_no_watcher_and_no_filter_that_passes_nothing() {
+    let world = World::new(1, 1);
+    let nodes = with_records(&world).await;
+    let rooms = nodes[0].rooms();
+    let v1 = V1::of(&nodes[0]).await;
+    let image = rooms.image();
+    let old = StreamHandle::of_partition(&image, image.topic("t").unwrap(), PartitionIndex(0)).unwrap();
+    let page = async |path: &str| fetch(nodes[0].addresses().admin, path).await.2;
+
+    filtered(rooms, &old, "idle", "other", None).await;
+    filtered(rooms, &old, "watcher", "t.kafka", Some(3_600_000)).await;
+    assert_eq!(has(&v1, "idle", json!([0, 0, 0])).await["lag_seconds"], 0.0);
+    assert_eq!(has(&v1, "watcher", json!([0, 5, 0])).await["ephemeral"], true);
+    v1.until("/v1/findings", |findings| *findings == json!([])).await;
+
+    // All messages of the cursor are pending, and none is unread.
+    let cursors = rooms.queues.cursors();
+    let audit = Permit::node(old.cursor("audit"));
+    let handover = cursors.handover();
+    cursors.open(&audit, CursorStart::Offset(4)).await.unwrap();
+    cursors.take(&audit, TakeRequest { consumer: "ann".to_owned(), count: 1 }, &handover).await.unwrap();
+    filtered(rooms, &old, "durable", "t.kafka", None).await;
+    v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "1" })).await;
+    v1.expect(200, "POST /v1/queues", &json!({ "name": "q" })).await;
+    v1.expect(200, "POST /v1/messages", &json!({ "routing_key": "q", "body": "job" })).await;
+
+    assert_eq!(has(&v1, "audit", json!([1, 0, 1])).await["kind"], "cursor");
+    assert_eq!(has(&v1, "durable", json!([0, 5, 0])).await["kind"], "jetstream_consumer");
+    assert_eq!(has(&v1, "g", json!([0, 6, null])).await["kind"], "kafka_group");
+    assert_eq!(has(&v1, "q", json!([0, 1, 0])).await["log"]["kind"], "queue");
+    assert_eq!(column(&v1.get("/v1/consumers?log=q").await, "/name"), json!(["q"]));
+
+    let kinds = json!(["consumer_behind", "consumer_behind", "group_behind", "unconsumed"]);
+    let findings = v1.until("/v1/findings", |findings| column(findings, "/kind") == kinds).await;
+    assert_eq!(column(&findings, "/consumer"), json!(["audit", "durable", null, null]));
+    assert!(page("/").await.contains("JetStream consumer durable of t-0 is 5 messages and"));
+
+    let metrics = page("/metrics").await;
+    assert!(metrics.contains("consumer_backlog_messages{kind=\"cursor\",consumer=\"audit\",topic=\"t\"} 1.0\n"));
+    assert!(metrics.contains("\nflotilla_ephemeral_consumers 1\n") && !metrics.contains("consumer=\"watcher\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
+    let world = World::new(1, 1);
+    let nodes = world.found().await;
+    let rooms = nodes[0].rooms();
+    let cursors = rooms.queues.cursors();
+    let v1 = V1::of(&nodes[0]).await;
+    let stream = redis_stream(rooms).await;
+
+    // The leader skips nothing behind the first message that passes.
+    add(rooms, &stream, "eu", 1).await;
+    filtered(rooms, &stream, "europe", "eu", None).await;
+    cursors.describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
+    for (subject, seq) in ["us", "eu", "us", "eu", "us"].into_iter().zip(2..) {
+        add(rooms, &stream, subject, seq).await;
+    }
+    let group = Permit::node(stream.cursor("workers"));
+    let handover = cursors.handover();
+    cursors.open(&group, CursorStart::Offset(0)).await.unwrap();
+    cursors.take(&group, TakeRequest { consumer: "ann".to_owned(), count: 2 }, &handover).await.unwrap();
+    has(&v1, "europe", json!([0, 3, 0])).await;
+    has(&v1, "workers", json!([1, 4, 2])).await;
+
+    let removed = [2, 3].map(|seq| Id { ms: 1, seq });
+    assert_eq!(cursors.remove(&Permit::node(stream.clone()), &removed).await, Ok(2));
+    has(&v1, "europe", json!([0, 2, 0])).await;
+    let workers = has(&v1, "workers", json!([1, 3, 1])).await;
+    assert_eq!((&workers["kind"], &workers["log"]["kind"]), (&json!("redis_group"), &json!("redis_stream")));
+    assert!(workers["lag_seconds"].as_f64() < Some(3_600.0), "an id is no time: {workers}");
+
+    for query in ["queue=jobs", ""] {
+        let is_right = |history: &Value| {
+            let points = history["points"].as_array().unwrap();
+            points.last().is_some_and(|point| point["waiting"] == 6.0)
+                && points.iter().any(|point| point["consumed"].as_f64() > Some(0.0))
+        };
+        v1.until(&format!("/v1/history?{query}"), is_right).await;
+    }
+}
