@@ -50,7 +50,7 @@ fn paged(sh: &Shell, name: &str, query: &str) -> Vec<String> {
 
 #[test]
 fn each_kind_of_stream_is_named_and_shown_in_the_words_of_its_clients() {
-    let mut sh = with_each_kind();
+    let sh = with_each_kind();
     for (name, kind, key) in [
         ("orders", "Redis stream", "redis_stream"),
         ("SHOP", "JetStream stream", "jetstream_stream"),

@@ -316,7 +316,7 @@ impl Cursors {
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
                         CallError::Refused(refusal) => {
-                            if refusal == StreamRefusal::Exists && matches!(call, Call::Cursor(..)) {
+                            if refusal == StreamRefusal::Exists && matches!(request, Request::Stream(Call::Cursor(..))) {
                                 self.check_kind(stream, LogOperation::RedisUseConsumer)?;
                             }
                             return Err(refusal.into());
