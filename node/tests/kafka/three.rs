@@ -1,10 +1,14 @@
 //! Three nodes: a request to the wrong node gets a response that leads the client to the right one, in every version.
+use std::cell::Cell;
 use std::time::Duration;
 
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
-use wire::kafka::messages::{CreatePartitionsRequest, CreateTopicsRequest, FetchRequest, MetadataRequest};
+use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use wire::kafka::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest,
+};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use crate::support::client::Client;
@@ -121,6 +125,43 @@ async fn the_client_that_created_a_topic_finds_its_leaders_at_once() {
         assert_eq!(client.call(3, &request).await.results[0].error_code, 0);
         let led = leaders(&mut client, name.as_str()).await;
         assert!(led.len() == 12 && led.iter().all(|leader| *leader > 0), "grown: {led:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_leaders_of_a_new_topic_tell_its_offsets_at_once() {
+    let nodes = start_three_with(|config| config.raft.node_dead_after = Duration::from_secs(10)).await;
+    nodes[0].topic("first", 1).await;
+    let mut creator = nodes[0].client().await;
+    let mut asker = nodes[1].client().await;
+    for round in 0..3 {
+        let name = Str::from(format!("t{round}"));
+        let topic =
+            CreatableTopic { name: name.clone(), num_partitions: 6, replication_factor: 3, ..Default::default() };
+        let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let earliest = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp: -2,
+            current_leader_epoch: -1,
+            ..Default::default()
+        };
+        let topics = vec![ListOffsetsTopic { name, partitions: (0..6).map(earliest).collect(), ..Default::default() }];
+        let list = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+
+        // The questions begin before the topic exists, so that they meet each leader in its first moment.
+        let is_created = Cell::new(false);
+        let creating = async {
+            assert_eq!(creator.call(7, &create).await.topics[0].error_code, 0);
+            is_created.set(true);
+        };
+        let asking = async {
+            while !is_created.get() {
+                for partition in &asker.call(11, &list).await.topics[0].partitions {
+                    assert_ne!(partition.error_code, ErrorCode::OffsetNotAvailable.code());
+                }
+            }
+        };
+        tokio::join!(creating, asking);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Questions about offsets: by position, by time, by leader epoch; and moving the log start.
 //! Answers about the end are linearizable: a quorum confirms the leader first.
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::command::Payload;
@@ -7,6 +8,7 @@ use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
 use model::record::LiveBatch;
 use raft::ProposeError;
+use tokio::time::{Instant, sleep};
 use wire::kafka::Batch;
 
 use super::read::bounds;
@@ -19,6 +21,9 @@ use crate::router::{LocalPartition, Refused};
 
 /// How long a question may wait for the quorum.
 const DEADLINE: Duration = Duration::from_secs(5);
+/// How long a question waits for the leader of an empty log to learn its end, and how often it looks.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_LEADER_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Log {
     /// Finds the offset at a position.
@@ -31,10 +36,7 @@ impl Log {
         position: OffsetSpec,
         leader_epoch: Option<i32>,
     ) -> Result<OffsetAt, Error> {
-        let local = self.led(partition, leader_epoch)?;
-        if !local.raft().knows_end() {
-            return Err(Error::OffsetNotAvailable);
-        }
+        let local = self.led_with_end(partition, leader_epoch).await?;
         match position {
             OffsetSpec::Earliest | OffsetSpec::EarliestLocal => Ok(at(&local, bounds(&local)?.log_start)),
             OffsetSpec::Latest => {
@@ -55,6 +57,22 @@ impl Log {
         let local = self.led(partition, None)?;
         let producers = local.raft().partition(|machine| machine.producers().iter().cloned().collect());
         producers.ok_or(Error::UnknownPartition)
+    }
+
+    /// The local replica, if it leads and knows where the log ends. Clients expect a refusal after an election
+    /// (KIP-207), but not from a partition that they have just created, so the leader of an empty log is waited for.
+    async fn led_with_end(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
+        let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
+        loop {
+            let local = self.led(partition, epoch)?;
+            if local.raft().knows_end() {
+                return Ok(local);
+            }
+            if bounds(&local).is_ok_and(|bounds| bounds.high_watermark > 0) || Instant::now() >= deadline {
+                return Err(Error::OffsetNotAvailable);
+            }
+            sleep(NEW_LEADER_INTERVAL).await;
+        }
     }
 
     async fn confirm(&self, partition: PartitionRef, local: &LocalPartition) -> Result<(), Error> {
@@ -132,10 +150,7 @@ impl Log {
         epoch: i32,
         current_leader_epoch: Option<i32>,
     ) -> Result<(i32, i64), Error> {
-        let local = self.led(partition, current_leader_epoch)?;
-        if !local.raft().knows_end() {
-            return Err(Error::OffsetNotAvailable);
-        }
+        let local = self.led_with_end(partition, current_leader_epoch).await?;
         let Ok(term) = u64::try_from(epoch) else { return Ok((-1, -1)) };
         let end = local.raft().partition(|machine| machine.epoch_end(term)).flatten();
         Ok(end.map_or((-1, -1), |(term, offset)| (crate::base::epoch_of(term), offset)))
