@@ -70,6 +70,15 @@ impl AckSet {
         self.take_rows(rows);
     }
 
+    /// Sets why a message is dead and how often it has failed, if its dead letter has yet to leave.
+    pub(crate) fn explain(&mut self, offset: i64, reason: Reason, failures: u32, rows: &mut Vec<Row>) {
+        let Some(dead) = self.outbox.dead.get_mut(&offset) else { return };
+        dead.reason = reason;
+        dead.failures = failures;
+        self.touched.insert(Key::Dead(offset));
+        self.take_rows(rows);
+    }
+
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.reserved = bytes;
     }

@@ -1,6 +1,8 @@
 //! Changes the owners of pending messages. Apply judges the idle time, so of several claimants one wins.
 //! A message that is claimed beyond its cursor's delivery limit is dead instead.
 
+use std::collections::BTreeMap;
+
 use super::cursor::Around;
 use super::owners::OWNER_BYTES;
 use super::{Claim, Claimed, Count, Cursor, Owner, Position, StreamRefusal, Terms, When};
@@ -59,7 +61,7 @@ impl Cursor {
         }
 
         self.owners.see(&name, now, !claimed.messages.is_empty() && !terms.own_only);
-        self.kill(dead, around)?;
+        self.kill(&[], &dead, around)?;
         Ok(claimed)
     }
 
@@ -84,23 +86,39 @@ impl Cursor {
     }
 
     /// Messages for which there is no room keep their owners, until a later claim finds room.
-    pub(super) fn kill(&mut self, mut messages: Vec<Position>, around: Around<'_>) -> Result<(), StreamRefusal> {
+    pub(super) fn kill(
+        &mut self,
+        rejected: &[Position],
+        spent: &[Position],
+        around: Around<'_>,
+    ) -> Result<(), StreamRefusal> {
+        let mut messages = [rejected, spent].concat();
         while !messages.is_empty() && self.has_room(messages.len() * limits::CURSOR_MESSAGE_BYTES, around).is_err() {
             messages.truncate(messages.len() / 2);
         }
-        let mut offsets: Vec<i64> =
-            messages.iter().filter_map(|one| Some(self.owners.remove(one.id)?.offset)).collect();
-        if offsets.is_empty() {
+        let mut deaths = BTreeMap::new();
+        for (place, message) in messages.into_iter().enumerate() {
+            let Some(owner) = self.owners.remove(message.id) else { continue };
+            let reason = if place < rejected.len() { Reason::Rejected } else { Reason::Failed };
+            deaths.insert(owner.offset, (reason, u32::try_from(owner.deliveries).unwrap_or(u32::MAX)));
+        }
+        if deaths.is_empty() {
             return Ok(());
         }
-        offsets.sort_unstable();
-        offsets.dedup();
 
+        let offsets: Vec<i64> = deaths.keys().copied().collect();
         for offset in &offsets {
             self.died.insert(*offset, offset + 1);
         }
         self.set.revive(&offsets, &mut self.set_rows);
         let ranges = Ranges::of(offsets.into_iter().map(|offset| (offset, offset + 1)));
-        self.settle(Verdict::Reject(Reason::Failed), ranges, around).map(drop)
+        self.settle(Verdict::Reject(Reason::Failed), ranges, around)?;
+
+        if around.stream.is_upgraded() {
+            for (offset, (reason, deliveries)) in deaths {
+                self.set.explain(offset, reason, deliveries, &mut self.set_rows);
+            }
+        }
+        Ok(())
     }
 }

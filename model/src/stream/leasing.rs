@@ -132,7 +132,7 @@ impl Cursor {
             }
         }
 
-        self.kill([&rejected[..], &spent[..]].concat(), around)?;
+        self.kill(&rejected, &spent, around)?;
         spent.retain(|message| !self.is_owned(message.offset));
         Ok(Claimed { messages: spent, dropped: Vec::new() })
     }

@@ -38,6 +38,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-interest", upgraded::interest),
     ("5/log-unsent", cursors::unsent),
     ("5/log-load", upgraded::load),
+    ("5/log-causes", cursors::causes),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.

@@ -104,3 +104,37 @@ fn a_job_that_is_acknowledged_after_its_death_leaves_the_work_queue() {
     assert_eq!((log.kept(), log.view(cursor).revivable), (vec![0], 1));
     log.assert_restores();
 }
+
+#[test]
+fn only_an_upgraded_log_stores_the_cause_and_the_deliveries_of_a_dead_message() {
+    use ackset::Reason::{Failed, Rejected};
+
+    for is_upgraded in [false, true] {
+        let mut log = Log::with(StreamLimits::default());
+        if is_upgraded {
+            log.run(Command::Upgrade).unwrap();
+        }
+        let rules = Rules { dead_letter_topic: Some("dead".to_owned()), ..leased(Some(2)) };
+        let cursor = log.open("c", rules).unwrap();
+        log.append(3);
+        log.take(cursor, "a", 3).unwrap();
+        log.settle(cursor, 0, 1, LeaseVerdict::Reject);
+
+        log.now += 100;
+        log.take_again(cursor, 1);
+        log.now += 500;
+        log.settle(cursor, 1, 2, LeaseVerdict::Retire);
+
+        // A claim may set any count, also one beyond the limit.
+        let terms = Terms { count: Count::Set(7), ..Terms::default() };
+        let claim = Claim { consumer: "b".to_owned(), token: 99, messages: vec![log.position(2)], terms };
+        log.change(cursor, Change::Claim(claim)).unwrap();
+        log.claim(cursor, "a", 2, 0).unwrap();
+
+        let set = log.machine.stream().cursor_at(cursor).unwrap().set();
+        let deaths = [0, 1, 2].map(|offset| set.exception(offset).dead.map(|dead| (dead.reason, dead.failures)));
+        let expected = if is_upgraded { [(Rejected, 1), (Failed, 2), (Failed, 7)] } else { [(Failed, 0); 3] };
+        assert_eq!(deaths, expected.map(Some));
+        log.assert_restores();
+    }
+}

@@ -245,3 +245,19 @@ pub(super) fn cursor_memory(log: &mut Log<'_>) {
     log.open("second", with_times(825_000));
     log.commands((0..200).map(|number| open(&format!("c{number}"), 1, Rules::default())));
 }
+
+/// An upgraded log stores why a message has died, and after how many deliveries.
+pub(super) fn causes(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade]);
+    log.produce(3);
+    let rules = Rules { dead_letter_topic: Some("dead".to_owned()), ..leased(2, short_leases()) };
+    let cursor = log.open("workers", rules);
+    log.take(cursor, "ann", &[0, 1, 2]);
+    log.change(cursor, [settle(&[0], 1, LeaseVerdict::Reject)]);
+
+    log.now_ms += 100;
+    log.take(cursor, "ann", &[1, 2]);
+    log.now_ms += 500;
+    log.change(cursor, [settle(&[1], 2, LeaseVerdict::Retire)]);
+    log.claim(cursor, "bob", &[2], Terms::default());
+}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use model::GroupId;
 use model::controller::{Image, Topic};
-use model::cursor::ackset::{AckSet, CursorId};
+use model::cursor::ackset::{AckSet, CursorId, Dead, Reason};
 use model::stream::{Change, Command, Cursor, CursorRef};
 use tokio::time::sleep;
 use wire::compression::Compression;
@@ -49,6 +49,20 @@ pub(in crate::cursors) fn keeps_letters(image: &Image, topic: &Topic) -> bool {
     !topic.is_internal() && (image.queue_of_topic(topic.id).is_some() || image.compaction(topic, None).is_none())
 }
 
+/// A dead message's deliveries, and the cause of its death. A log that is not upgraded stores neither, so the cursor's
+/// delivery `limit` stands for both; without a limit, only a client ends a message.
+fn death(dead: &Dead, limit: Option<u32>) -> (Option<u32>, &'static str) {
+    const TERMINATED: &str = "a consumer has terminated the message";
+    let deliveries = Some(dead.failures).filter(|count| *count > 0);
+    match dead.reason {
+        Reason::Rejected => (deliveries, TERMINATED),
+        Reason::Failed if deliveries.or(limit).is_none() => (None, TERMINATED),
+        Reason::Failed => (deliveries.or(limit), "the message has reached its delivery limit"),
+        Reason::Expired => (deliveries, "the message has expired"),
+        Reason::Overflow => (deliveries, "the message has exceeded a length limit"),
+    }
+}
+
 impl Outbox for OfNamed<'_> {
     fn number(&self) -> u32 {
         self.which.number
@@ -70,15 +84,17 @@ impl Outbox for OfNamed<'_> {
         let record = record(batch, offset)?;
         let placement = self.handle.local.placement();
         let (group, limit) = self.cursor(|cursor| (cursor.name().to_owned(), cursor.rules().delivery_limit))?;
+        let (deliveries, cause) = death(&self.set(|set| set.exception(offset).dead)??, limit);
         let own = [
-            ("topic", placement.topic.to_string()),
-            ("partition", placement.index.to_string()),
-            ("offset", offset.to_string()),
-            ("group", group),
-            ("delivery.count", limit.unwrap_or_default().to_string()),
-            ("message", "the message has reached its delivery limit".to_owned()),
+            ("topic", Some(placement.topic.to_string())),
+            ("partition", Some(placement.index.to_string())),
+            ("offset", Some(offset.to_string())),
+            ("group", Some(group)),
+            ("delivery.count", deliveries.map(|count| count.to_string())),
+            ("message", Some(cause.to_owned())),
         ];
-        let own = own.map(|(name, value)| (format!("{PREFIX}{name}"), value));
+        let own: Vec<_> =
+            own.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value?))).collect();
 
         let kept: Vec<_> = record.headers.filter(|header| !header.key.starts_with(PREFIX.as_bytes())).collect();
         let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
