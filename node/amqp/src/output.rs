@@ -44,7 +44,7 @@ impl Output {
         self.buffer.put(frame::put_heartbeat);
     }
 
-    fn frame_bytes_max(&self) -> usize {
+    pub fn frame_bytes_max(&self) -> usize {
         self.frame_bytes_max.load(Ordering::Relaxed).max(frame::FRAME_MIN_BYTES)
     }
 
@@ -64,8 +64,8 @@ impl Output {
         });
     }
 
-    /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length, as in
-    /// RabbitMQ. If the client refuses that frame, the message is left for other consumers.
+    /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length: those of a
+    /// delivery are fitted to the frame, and those of a return have come in one.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) {
         let method = method.into();
         let max = self.frame_bytes_max();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_longer_than_a_frame_of_the_client_are_delivered() {
+    fn properties_are_never_split() {
         let output = Output::default();
         let trace = Value::text(&"at line 7\n".repeat(1_000));
         let headers = TableBuilder::default().put("trace", &trace).build().expect("a small table");

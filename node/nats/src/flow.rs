@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
-use node_core::base::message::{REDIS_VALUE, RESERVED};
 use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, StreamEntry, StreamError, TakeRequest};
-use node_core::subjects::{ReplyInbox, is_requester};
+use node_core::subjects::ReplyInbox;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -16,6 +15,7 @@ use wire::nats::{Headers, Message};
 
 use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
+use super::headers::headers_of;
 use super::subscriber::Subscriber;
 use super::{info, json, receipt};
 
@@ -49,13 +49,6 @@ pub struct Round {
     pub bytes: usize,
     /// Set if a further take would find nothing, until the cursor has news.
     pub drained: Option<ReadWatermark>,
-}
-
-/// The headers of a record, without those that only other doors read, or that only a server may set.
-pub fn headers_of(entry: &StreamEntry) -> Headers {
-    let is_hidden = |name: &[u8]| name.starts_with(RESERVED) || name == REDIS_VALUE || is_requester(name);
-    let shown = entry.record.headers.clone().filter(|header| !is_hidden(&header.key));
-    shown.fold(Headers::default(), |block, header| block.with(&header.key, header.value.unwrap_or_default()))
 }
 
 impl Sent {
@@ -190,12 +183,14 @@ impl Flow<'_> {
     /// Returns the size of the message, if anybody has got it.
     fn deliver(&self, consumer: &Consumer, entry: &StreamEntry, delivery: Delivery, unread: u64) -> Option<usize> {
         let value = entry.record.value.as_deref().unwrap_or_default();
+        let subject = entry.subject(self.cursor.stream.name());
+        let headers = headers_of(entry, &subject, &[]);
         let (headers, payload) = match consumer.config.headers_only {
-            true => (headers_of(entry).with("Nats-Msg-Size", value.len().to_string()), &[][..]),
-            false => (headers_of(entry), value),
+            true => (headers.with("Nats-Msg-Size", value.len().to_string()), &[][..]),
+            false => (headers, value),
         };
         let message = Message {
-            subject: &entry.subject(self.cursor.stream.name()),
+            subject: &subject,
             reply: &receipt::subject(&self.cursor, entry, delivery, unread),
             headers: &headers.build(),
             payload,

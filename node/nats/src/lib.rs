@@ -27,6 +27,7 @@ mod connection;
 mod consumer;
 mod failure;
 mod flow;
+mod headers;
 mod info;
 mod input;
 mod json;

@@ -2,7 +2,7 @@
 //! Invariant: an entry comes back with the fields that it was added with, in their order.
 use bytes::Bytes;
 use model::stream::Id;
-use node_core::base::message::{REDIS_VALUE, RESERVED, each_field};
+use node_core::base::message::{REDIS_VALUE, RESERVED, envelope};
 use node_core::cursors::StreamEntry;
 use wire::resp::{Reply, put_array, put_bulk};
 
@@ -33,12 +33,12 @@ pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
 /// Writes the id and the fields.
 pub fn put(out: &mut Vec<u8>, entry: &StreamEntry) {
     let mut count = 0;
-    each_field(&entry.record, |_, _| count += 2);
+    envelope::for_redis(&entry.record, |_, _| count += 2);
 
     put_array(out, 2);
     put_bulk(out, entry.position.id.to_string().as_bytes());
     put_array(out, count);
-    each_field(&entry.record, |name, value| {
+    envelope::for_redis(&entry.record, |name, value| {
         put_bulk(out, name);
         put_bulk(out, value);
     });
@@ -96,7 +96,7 @@ mod tests {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push_with_headers(0, key, parts.value, &parts.headers);
         let mut fields = Vec::new();
-        each_field(&record(&batch.build().unwrap(), 0).unwrap(), |name, value| {
+        envelope::for_redis(&record(&batch.build().unwrap(), 0).unwrap(), |name, value| {
             fields.push(format!("{} {}", name.escape_ascii(), value.escape_ascii()));
         });
         fields.join(" ")
@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_record_of_another_protocol_shows_its_value_its_key_and_its_own_headers() {
-        let headers: Vec<(&[u8], Option<&[u8]>)> = vec![(b"amqp.exchange", Some(b"x")), (b"trace", Some(b"t"))];
+        let headers: Vec<(&[u8], Option<&[u8]>)> =
+            vec![(b"amqp.exchange", Some(b"x")), (b"amqp.properties", Some(b"\0\0")), (b"trace", Some(b"t"))];
         assert_eq!(fields(Some(b"k"), &Parts { value: Some(b"v"), headers }), "value v key k trace t");
 
         let empty = Parts { value: None, headers: Vec::new() };

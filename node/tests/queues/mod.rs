@@ -36,6 +36,7 @@ pub fn message(text: &str) -> Message {
         body: Bytes::copy_from_slice(text.as_bytes()),
         new_deaths: None,
         blind_keys: Vec::new(),
+        other_headers: Default::default(),
     };
     let batch = content.to_batch(1).expect("a small message");
     Message { batch, options: PublishOptions::default(), unconfirmed: false }

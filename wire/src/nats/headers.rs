@@ -15,6 +15,10 @@ pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
+fn is_name(name: &[u8]) -> bool {
+    !name.is_empty() && name.iter().all(|byte| byte.is_ascii_graphic() && *byte != b':')
+}
+
 /// Builds a block.
 #[derive(Clone, Debug, Default)]
 pub struct Headers(Vec<u8>);
@@ -28,11 +32,19 @@ impl Headers {
         block
     }
 
+    /// Whether a line carries this header unchanged. Clients drop the blanks around a value.
+    #[must_use]
+    pub fn can_carry(name: &[u8], value: &[u8]) -> bool {
+        let is_blank = |end: Option<&u8>| matches!(end, Some(b' ' | b'\t'..=b'\r'));
+        let is_padded = is_blank(value.first()) || is_blank(value.last());
+        is_name(name) && !is_padded && !value.contains(&b'\r') && !value.contains(&b'\n')
+    }
+
     /// Adds a header, unless no line can have its name. Line breaks in the value become blanks.
     #[must_use]
     pub fn with(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         let name = name.as_ref();
-        if name.is_empty() || name.iter().any(|byte| !byte.is_ascii_graphic() || *byte == b':') {
+        if !is_name(name) {
             return self;
         }
         if self.0.is_empty() {

@@ -140,7 +140,7 @@ impl Channel {
             let Delivered { offset, failures, .. } = delivered;
             let position = self.session.output.buffer.position();
             let held = Held { subscription: Arc::new(subscription), offset, failures, position, traced, _slot: None };
-            let Some((content, properties)) = readable(&delivered, &queue) else {
+            let Some(content) = readable(&delivered, &queue, &self.session.output) else {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;
             };
@@ -150,7 +150,7 @@ impl Channel {
             let exchange = content.exchange;
             let routing_key = content.routing_key;
             let ok = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
-            let whole = output::Content { properties: &properties, body: &content.body };
+            let whole = output::Content { properties: &content.properties, body: &content.body };
             self.session.output.put_content(self.number, ok, &whole);
             if get.no_ack {
                 held.settle(Verdict::Accept);

@@ -9,12 +9,12 @@ use std::time::Duration;
 use model::controller::topology::Queue;
 use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
-use node_core::base::message::Content;
+use node_core::base::message::{Content, envelope, record};
 use node_core::base::trace::{Traced, TracedOperation, age_ms};
 use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 use tokio::sync::mpsc;
+use wire::amqp::ShortStr;
 use wire::amqp::method::basic;
-use wire::amqp::{Properties, RawProperties, ShortStr, TableBuilder, Value};
 
 use super::acknowledge::{GIVEN_BACK, Held};
 use super::{Channel, streams};
@@ -219,12 +219,12 @@ impl Channel {
         let position = self.session.output.buffer.position();
         let held =
             Held { subscription: consumer.subscription.clone(), offset, failures, position, traced, _slot: Some(slot) };
-        let Some((content, properties)) = readable(&message, &consumer.queue) else {
+        let Some(content) = readable(&message, &consumer.queue, &self.session.output) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
         let delivery_tag = self.unacked.next_tag();
         let no_ack = consumer.no_ack;
-        let Content { exchange, routing_key, body, .. } = content;
+        let Content { exchange, routing_key, properties, body, .. } = content;
         let redelivered = message.redelivered;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
         let whole = output::Content { properties: &properties, body: &body };
@@ -247,26 +247,16 @@ pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Optio
     Some(Box::new(traced))
 }
 
-/// The message, and the properties that this delivery has.
-pub(super) fn readable(message: &Delivered, queue: &Queue) -> Option<(Content, RawProperties)> {
-    let content = Content::from_batch(&message.record, message.offset, &queue.name);
-    if content.is_none() {
+/// The message as this delivery shows it.
+pub(super) fn readable(message: &Delivered, queue: &Queue, output: &Output) -> Option<Content> {
+    let Some(record) = record(&message.record, message.offset) else {
         tracing::warn!(queue = queue.name, offset = message.offset, "a record that cannot be read is dead");
-    }
-    let content = content?;
-    let properties = match message.failures {
-        _ if queue.is_stream() => with_header(&content.properties.read(), streams::OFFSET, message.offset),
-        0 => content.properties.clone(),
-        failures => with_header(&content.properties.read(), "x-delivery-count", failures.into()),
+        return None;
     };
-    Some((content, properties))
-}
-
-/// Sets a header, in place of the publisher's of that name.
-fn with_header(properties: &Properties, header: &str, number: i64) -> RawProperties {
-    let headers = properties.headers.clone().unwrap_or_default();
-    let kept = headers.iter().filter(|(name, _)| **name != *header.as_bytes());
-    let kept = kept.fold(TableBuilder::default(), |table, (name, value)| table.put(&*name, &value));
-    let headers = kept.put(header, &Value::I64(number)).build().unwrap_or(headers);
-    Properties { headers: Some(headers), ..properties.clone() }.to_raw()
+    let own = match message.failures {
+        _ if queue.is_stream() => Some((streams::OFFSET, message.offset)),
+        0 => None,
+        failures => Some(("x-delivery-count", i64::from(failures))),
+    };
+    Some(envelope::for_amqp(&record, &queue.name, own, output.frame_bytes_max()))
 }

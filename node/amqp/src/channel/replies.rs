@@ -1,7 +1,7 @@
 //! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that
 //! address bypass all queues and arrive at most once, while its channel is open.
 
-use node_core::base::message::Content;
+use node_core::base::message::{Content, envelope, record};
 use node_core::queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
 use wire::amqp::ShortStr;
 use wire::amqp::method::{basic, queue};
@@ -61,7 +61,8 @@ impl Channel {
 
     pub(super) fn deliver_reply(&mut self, reply: &Reply) {
         let Some(replies) = &self.replies else { return };
-        let Some(content) = Content::from_batch(&reply.batch, 0, PSEUDO_QUEUE) else { return };
+        let Some(record) = record(&reply.batch, 0) else { return };
+        let content = envelope::for_amqp(&record, PSEUDO_QUEUE, None, self.session.output.frame_bytes_max());
         let consumer_tag = replies.tag.clone();
         let delivery_tag = self.unacked.next_tag();
         let Content { exchange, routing_key, properties, body, .. } = content;

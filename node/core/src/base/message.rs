@@ -2,7 +2,9 @@
 //! keep their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
 
 mod deaths;
+pub mod envelope;
 pub mod fields;
+mod headers;
 pub mod properties;
 pub mod unpacker;
 pub mod view;
@@ -10,11 +12,13 @@ pub mod view;
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use wire::amqp::{Properties, RawProperties, ShortStr, Table, TableBuilder, Value};
+use wire::amqp::{Properties, RawProperties, ShortStr, Table, Value};
 use wire::compression::Compression;
-use wire::kafka::batch::{Batch, BatchBuilder, BatchError, Record};
+use wire::kafka::batch::{Batch, BatchBuilder, BatchError, BatchHeader, Header, Headers, NO_PRODUCER, Record};
 
 pub use deaths::Death;
+pub use headers::tabulate;
+use headers::{AmqpHeaders, as_headers};
 
 /// Record header: the exchange that a message was published to.
 pub const EXCHANGE: &[u8] = b"amqp.exchange";
@@ -31,7 +35,9 @@ const BLIND_KEY: &[u8] = b"amqp.bcc";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 pub const RESERVED: &[u8] = b"amqp.";
 /// Message header: the key of a record that a Kafka client made.
-const KAFKA_KEY: &str = "kafka.key";
+const KAFKA_KEY: &[u8] = b"kafka.key";
+/// The header of a delivery, or the field of an entry, that names its [`envelope`].
+pub const ENVELOPE: &[u8] = b"flotilla.envelope";
 /// Decompressed bytes of one batch, for producers and for every reader alike. Clients limit a batch by its bytes before
 /// compression, to what they may send in one request.
 pub const BATCH_BYTES_MAX: usize = 128 << 20;
@@ -50,6 +56,8 @@ pub struct Content {
     pub new_deaths: Option<usize>,
     /// The keys of the header BCC. Consumers do not see them, but they route the message's dead letter.
     pub blind_keys: Vec<ShortStr>,
+    /// The headers of its record that its table cannot hold, which every copy keeps. An AMQP publisher gives none.
+    pub other_headers: Headers,
 }
 
 impl Content {
@@ -58,14 +66,7 @@ impl Content {
     /// # Errors
     /// [`BatchError::TooLarge`].
     pub fn to_batch(&self, timestamp_ms: i64) -> Result<Bytes, BatchError> {
-        let properties = self.properties.read();
-        let application: Vec<_> = properties
-            .headers
-            .iter()
-            .flat_map(Table::iter)
-            .filter(|(name, _)| !name.starts_with(RESERVED))
-            .filter_map(|(name, value)| Some((name, as_text(&value)?)))
-            .collect();
+        let application: Vec<_> = self.other_headers.clone().chain(as_headers(&self.properties).flatten()).collect();
         let mut headers: Vec<(&[u8], Option<&[u8]>)> = vec![
             (EXCHANGE, Some(&self.exchange)),
             (ROUTING_KEY, Some(&self.routing_key)),
@@ -74,7 +75,7 @@ impl Content {
         let new_deaths = self.new_deaths.map(|new| new.to_string());
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(self.blind_keys.iter().map(|key| (BLIND_KEY, Some(&**key))));
-        headers.extend(application.iter().map(|(name, text)| (&**name, text.as_deref())));
+        headers.extend(application.iter().map(|header| (&header.key[..], header.value.as_deref())));
         let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(timestamp_ms, self.key.as_deref(), Some(&self.body), &headers);
         batch.build()
@@ -87,16 +88,18 @@ impl Content {
     }
 
     pub fn from_record(record: Record, queue: &str) -> Self {
-        let header = |name| record.headers.clone().find(|header| header.key == name).and_then(|header| header.value);
-        let properties = header(PROPERTIES).and_then(|bytes| RawProperties::from_bytes(bytes).ok());
-        let short = |name| header(name).and_then(|bytes| ShortStr::new(bytes).ok());
-        let blind_keys = record.headers.clone().filter(|header| header.key == BLIND_KEY);
+        let (amqp, extra) = AmqpHeaders::of(&record);
+        let (properties, other_headers) = match amqp.properties {
+            Some(properties) => amqp_properties(properties, extra, &record, amqp.routing_key.as_ref()),
+            None => foreign_properties(&record),
+        };
         Self {
-            blind_keys: blind_keys.filter_map(|header| ShortStr::new(header.value?).ok()).collect(),
-            exchange: short(EXCHANGE).unwrap_or_default(),
-            routing_key: short(ROUTING_KEY).unwrap_or_else(|| ShortStr::shortened(queue)),
-            new_deaths: header(NEW_DEATHS).and_then(|new| std::str::from_utf8(&new).ok()?.parse().ok()),
-            properties: properties.unwrap_or_else(|| foreign_properties(&record)),
+            blind_keys: amqp.blind_keys,
+            exchange: amqp.exchange.unwrap_or_default(),
+            routing_key: amqp.routing_key.unwrap_or_else(|| ShortStr::shortened(queue)),
+            new_deaths: amqp.new_deaths,
+            properties,
+            other_headers,
             key: record.key,
             body: record.value.unwrap_or_default(),
         }
@@ -122,6 +125,11 @@ pub fn marked(batch: BatchBuilder) -> BatchBuilder {
     let high = rand::random::<u16>() >> 1;
     let low = rand::random::<u32>() >> 1;
     batch.producer(-1, high.cast_signed(), low.cast_signed())
+}
+
+/// Whether a batch is [`marked`]: a node has built it, not a Kafka client.
+pub fn is_marked(batch: &[u8]) -> bool {
+    BatchHeader::parse(batch).is_ok_and(|header| header.producer_id == NO_PRODUCER && header.producer_epoch >= 0)
 }
 
 /// The routing keys that the header CC or BCC lists.
@@ -164,47 +172,47 @@ pub fn record(batch: &Bytes, offset: i64) -> Option<Record> {
     records.find_map(|record| record.ok().filter(|record| record.offset == offset))
 }
 
-/// Calls `field` with each name and value that Redis shows. A record of another protocol begins with the fields
-/// `value` and `key`.
-pub fn each_field(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
-    let Record { key, value, headers, .. } = record;
-    let place = value.as_ref().and_then(|_| headers.clone().position(|header| header.key == REDIS_VALUE));
-    let body = value.as_deref().unwrap_or_default();
-
-    // Every entry has a field.
-    if (value.is_some() && place.is_none()) || (key.is_none() && headers.is_empty()) {
-        field(b"value", body);
-    }
-    if let Some(key) = key {
-        field(b"key", key);
-    }
-    for (index, header) in headers.clone().enumerate() {
-        let text = header.value.as_deref().unwrap_or_default();
-        if place == Some(index) {
-            field(text, body);
-        } else if value.is_none() || !header.key.starts_with(RESERVED) {
-            field(&header.key, text);
-        }
-    }
+/// Builds properties from the headers, key and timestamp of a record that carries no AMQP properties. Also returns the
+/// headers that they cannot hold.
+fn foreign_properties(record: &Record) -> (RawProperties, Headers) {
+    let all = record.headers.clone().chain(key_header(record));
+    let (headers, others) = tabulate(&Table::default(), all, text_or_bytes);
+    let timestamp = u64::try_from(record.timestamp_ms / 1_000).ok();
+    (Properties { headers, timestamp, ..Properties::default() }.to_raw(), others)
 }
 
-/// Builds properties from the headers and timestamp of a record that carries no AMQP properties.
-fn foreign_properties(record: &Record) -> RawProperties {
-    let value = |bytes: Option<Bytes>| match bytes {
-        None => Value::Void,
-        Some(text) if std::str::from_utf8(&text).is_ok() => Value::Str(text),
-        Some(bytes) => Value::Bytes(bytes),
+/// Adds to a record's properties what a writer has put beside them: the `extra` headers, and a key. Also returns the
+/// headers that they cannot hold.
+fn amqp_properties(
+    stored: RawProperties,
+    extra: Headers,
+    record: &Record,
+    routing_key: Option<&ShortStr>,
+) -> (RawProperties, Headers) {
+    // A subject is the routing key too, and `x-death` has it once that is replaced.
+    let has_died = || stored.read().headers.is_some_and(|headers| headers.get("x-death").is_some());
+    let is_shown = |key: &Bytes| {
+        routing_key.is_some_and(|shown| shown.as_bytes() == key) || (key.len() <= u8::MAX.into() && has_died())
     };
-    let mut headers = TableBuilder::default();
-    for header in record.headers.clone().filter(|header| header.key.len() <= u8::MAX.into()) {
-        headers = headers.put(&header.key, &value(header.value));
+    let key = if record.key.as_ref().is_none_or(is_shown) { None } else { key_header(record) };
+    if extra.is_empty() && key.is_none() {
+        return (stored, extra);
     }
-    if record.key.is_some() {
-        headers = headers.put(KAFKA_KEY, &value(record.key.clone()));
-    }
-    let headers = headers.build().ok().filter(|headers| !headers.is_empty());
-    let timestamp = u64::try_from(record.timestamp_ms / 1_000).ok();
-    Properties { headers, timestamp, ..Properties::default() }.to_raw()
+
+    let mut properties = stored.read();
+    let (headers, others) = tabulate(&properties.headers.unwrap_or_default(), extra.chain(key), text_or_bytes);
+    properties.headers = headers;
+    (properties.to_raw(), others)
+}
+
+/// A record's key as a header, unless the record has that header already, as a copy does.
+fn key_header(record: &Record) -> Option<Header> {
+    let key = Header { key: Bytes::from_static(KAFKA_KEY), value: Some(record.key.clone()?) };
+    (!record.headers.clone().any(|header| header == key)).then_some(key)
+}
+
+fn text_or_bytes(bytes: Bytes) -> Value {
+    if str::from_utf8(&bytes).is_ok() { Value::Str(bytes) } else { Value::Bytes(bytes) }
 }
 
 fn as_key(value: Value) -> Option<ShortStr> {
@@ -212,22 +220,6 @@ fn as_key(value: Value) -> Option<ShortStr> {
         Value::Str(text) => ShortStr::new(text).ok(),
         _ => None,
     }
-}
-
-/// A value as Kafka clients like it: text, or null. Tables and arrays have no such form.
-#[allow(clippy::option_option, reason = "the inner one is Kafka's null")]
-fn as_text(value: &Value) -> Option<Option<Bytes>> {
-    let text = match value {
-        Value::Void => return Some(None),
-        Value::Str(bytes) | Value::Bytes(bytes) => return Some(Some(bytes.clone())),
-        Value::Bool(value) => value.to_string(),
-        Value::F32(value) => value.to_string(),
-        Value::F64(value) => value.to_string(),
-        Value::U64(value) | Value::Timestamp(value) => value.to_string(),
-        Value::Array(_) | Value::Table(_) | Value::Decimal(_) => return None,
-        number => number.as_integer()?.to_string(),
-    };
-    Some(Some(text.into()))
 }
 
 #[cfg(test)]

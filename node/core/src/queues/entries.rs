@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::{PEEK_MAX, Queues};
 use crate::access::{Caller, Permit, Read};
 use crate::base::message::view::brief_text;
-use crate::base::message::{REDIS_VALUE, RESERVED, each_field};
+use crate::base::message::{REDIS_VALUE, RESERVED, envelope};
 use crate::config::units::show_duration;
 use crate::cursors::{CursorError, RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle};
 use crate::peer::tools::RecordField;
@@ -107,7 +107,7 @@ impl EntryReport {
         let mut report = Self { offset: entry.position.offset, time_ms: record.timestamp_ms, ..Self::default() };
         if form == EntryForm::Redis {
             report.id = entry.position.id.to_string();
-            each_field(record, |name, value| {
+            envelope::for_redis(record, |name, value| {
                 report.value_bytes += value.len() as u64;
                 report.add_field(name, value);
             });

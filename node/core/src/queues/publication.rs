@@ -149,8 +149,16 @@ impl Queues {
 
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
-        let mut content =
-            Content { exchange, routing_key, properties: request.properties, key: None, body, new_deaths, blind_keys };
+        let mut content = Content {
+            exchange,
+            routing_key,
+            properties: request.properties,
+            key: None,
+            body,
+            new_deaths,
+            blind_keys,
+            other_headers: Default::default(),
+        };
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);
         if wants_reply || had_blind_copies {

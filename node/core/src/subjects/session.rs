@@ -13,14 +13,15 @@ use model::controller::topology::{Queue, SUBJECTS_EXCHANGE, SubjectStream};
 use model::exchange::{ArgValue, Headers, Routed};
 use model::subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use wire::amqp::{Properties, ShortStr, TableBuilder, Value};
+use wire::amqp::{Properties, ShortStr, Table, Value};
+use wire::kafka::batch::Header;
 use wire::nats::{self, Message};
 
 use super::route::{Envelope, Route};
 use super::table::Local;
 use super::{Receiver, RouteResult, Subjects};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, on_topic_of};
-use crate::base::message::Content;
+use crate::base::message::{Content, tabulate};
 use crate::cursors::{self, PublishOptions, StreamHandle};
 use crate::peer::subjects::{Interest, Role};
 
@@ -291,19 +292,22 @@ impl SubjectSession {
         if queues.is_empty() {
             return None;
         }
-        let mut table = TableBuilder::default();
-        for (name, value) in nats::fields(message.headers).filter(|(name, _)| name.len() <= u8::MAX.into()) {
-            table = table.put(name, &Value::Str(Bytes::copy_from_slice(value)));
-        }
+        let fields: Vec<_> = nats::fields(message.headers)
+            .map(|(name, value)| Header {
+                key: Bytes::copy_from_slice(name),
+                value: Some(Bytes::copy_from_slice(value)),
+            })
+            .collect();
+        let (headers, other_headers) = tabulate(&Table::default(), fields.iter().cloned(), Value::Str);
         let content = Content {
             exchange: ShortStr::shortened(SUBJECTS_EXCHANGE),
             routing_key: ShortStr::shortened(message.subject),
-            properties: Properties { headers: table.build().ok().filter(|it| !it.is_empty()), ..Properties::default() }
-                .to_raw(),
+            properties: Properties { headers, ..Properties::default() }.to_raw(),
             key: Some(Bytes::copy_from_slice(message.subject.as_bytes())),
             body: Bytes::copy_from_slice(message.payload),
             new_deaths: None,
             blind_keys: Vec::new(),
+            other_headers,
         };
 
         let batch = content.to_batch(self.subjects.clock().stamp_ms()).ok()?;

@@ -1,6 +1,6 @@
 //! Fetch (1): reads batches from several partitions, waiting for `min_bytes` by wake-up, never by polling.
 //! The fetch session (`kafka::sessions`) decides which partitions are read and which the response lists.
-//! Invariant: record bytes go from the log to the socket without a copy, and are counted in the node's budget.
+//! Invariant: record bytes are counted in the node's budget, and reach the socket uncopied unless in an envelope.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
 use node_core::access::{Permit, Read};
+use node_core::base::message::envelope;
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
 use node_core::listening::MemoryPermit;
 use node_core::log::{ReadRequest, ReadResult};
@@ -205,7 +206,9 @@ fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
     partition.last_stable_offset = read.high_watermark;
     partition.log_start_offset = read.log_start;
     for stored in &read.batches {
-        let batch = match ServedBatch::new(&stored.bytes, stored.base_offset, stored.leader_epoch) {
+        let enveloped = envelope::for_kafka(&stored.bytes);
+        let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
+        let batch = match ServedBatch::new(bytes, stored.base_offset, stored.leader_epoch) {
             _ if version < ZSTD_FROM && is_zstd(&stored.bytes) => Err(ErrorCode::UnsupportedCompressionType),
             Ok(batch) => Ok(batch),
             Err(error) => {

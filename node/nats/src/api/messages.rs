@@ -10,11 +10,11 @@ use node_core::subjects::{PurgeRequest, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
-use wire::nats::{self, Headers};
+use wire::nats::Headers;
 
 use crate::client::Client;
 use crate::failure::{Failure, Result};
-use crate::flow::headers_of;
+use crate::headers::headers_of;
 use crate::json;
 use crate::stream::{Config, StreamConfig};
 
@@ -69,9 +69,10 @@ pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
     let entry = find(client, &stream, &json::parse(request)?).await?;
 
     let time = json::time(Some(entry.record.timestamp_ms));
-    let mut message = json!({"subject": entry.subject(name), "seq": entry.position.offset + 1, "time": time});
+    let subject = entry.subject(name);
+    let mut message = json!({"subject": subject, "seq": entry.position.offset + 1, "time": time});
     let value = entry.record.value.as_deref().unwrap_or_default();
-    for (field, bytes) in [("hdrs", &headers_of(&entry).build()[..]), ("data", value)] {
+    for (field, bytes) in [("hdrs", &headers_of(&entry, &subject, &[]).build()[..]), ("data", value)] {
         if !bytes.is_empty() {
             message[field] = STANDARD.encode(bytes).into();
         }
@@ -104,17 +105,14 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         }
         Err(failure) => return client.answer_status(inbox, Headers::status(&format!("408 {}", failure.description))),
     };
-    // Clients trust these, so a publisher's headers of the same names are left out.
+    let subject = entry.subject(name);
     let own = [
         ("Nats-Stream", name.to_owned()),
-        ("Nats-Subject", entry.subject(name).into_owned()),
+        ("Nats-Subject", subject.to_string()),
         ("Nats-Sequence", (entry.position.offset + 1).to_string()),
         ("Nats-Time-Stamp", json::time(Some(entry.record.timestamp_ms))),
     ];
-    let stored = headers_of(&entry).build();
-    let stored =
-        nats::fields(&stored).filter(|(name, _)| !own.iter().any(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes())));
-    let headers = stored.fold(Headers::default(), |block, (name, value)| block.with(name, value));
+    let headers = headers_of(&entry, &subject, &own.each_ref().map(|(name, _)| *name));
     let headers = own.iter().fold(headers, |block, (name, value)| block.with(name, value));
     client.output.wait_for_space().await;
     client.answer(inbox, &headers.build(), entry.record.value.as_deref().unwrap_or_default());

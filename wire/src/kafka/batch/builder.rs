@@ -125,7 +125,7 @@ impl BatchBuilder {
     }
 }
 
-fn put_nullable(buf: &mut BytesMut, value: Option<&[u8]>) {
+pub(super) fn put_nullable(buf: &mut BytesMut, value: Option<&[u8]>) {
     match value {
         None => put_varlong(buf, -1),
         Some(value) => {

@@ -1,8 +1,9 @@
 //! Records of one batch, read one by one from decompressed bytes. Slices only: nothing is copied or collected.
 //! Invariant: every length is checked against the bytes present; iteration ends at the first bad record.
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 
+use super::builder::put_nullable;
 use super::{BatchError, BatchHeader, Result};
 
 /// One record. Key, value and headers are slices of the batch.
@@ -60,6 +61,19 @@ impl Iterator for Headers {
     fn next(&mut self) -> Option<Header> {
         self.left = self.left.checked_sub(1).filter(|left| *left >= 0)?;
         take_header(&mut self.rest)
+    }
+}
+
+impl FromIterator<Header> for Headers {
+    fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
+        let mut encoded = BytesMut::new();
+        let mut left = 0;
+        for header in headers {
+            put_nullable(&mut encoded, Some(&header.key[..]));
+            put_nullable(&mut encoded, header.value.as_deref());
+            left += 1;
+        }
+        Self { rest: encoded.freeze(), left }
     }
 }
 

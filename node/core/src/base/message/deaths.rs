@@ -61,6 +61,7 @@ impl Content {
             body: self.body.clone(),
             new_deaths,
             blind_keys: if routing_key.is_some() { Vec::new() } else { self.blind_keys.clone() },
+            other_headers: self.other_headers.clone(),
         }
     }
 

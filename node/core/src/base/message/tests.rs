@@ -1,6 +1,6 @@
 //! Messages through records and back, in both directions.
 
-use wire::amqp::Array;
+use wire::amqp::{Array, TableBuilder};
 
 use super::*;
 
@@ -24,10 +24,19 @@ pub(super) fn with_headers(headers: TableBuilder) -> Content {
         body,
         new_deaths: None,
         blind_keys: Vec::new(),
+        other_headers: Headers::default(),
     }
 }
 
-fn record_of(batch: &Bytes) -> Record {
+/// A Kafka client's record with the key `key` and the value `body`.
+pub(super) fn record_with(headers: &[(&str, Option<&str>)]) -> Record {
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_bytes(), value.map(str::as_bytes))).collect();
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push_with_headers(NOW_MS, Some(b"key"), Some(b"body"), &headers);
+    record_of(&batch.build().expect("small"))
+}
+
+pub(super) fn record_of(batch: &Bytes) -> Record {
     let batch = Batch::take(&mut batch.clone()).expect("a batch");
     batch.records(1 << 20).expect("uncompressed").next().expect("one record").expect("well formed")
 }
@@ -78,6 +87,19 @@ fn a_record_of_a_kafka_client_is_a_message() {
         (short("kafka.key"), Value::text("key")),
     ];
     assert_eq!(headers, expected);
+}
+
+#[test]
+fn copies_keep_every_header_of_a_record_and_do_not_grow() {
+    let long = "n".repeat(256);
+    let headers = [("amqp.properties", Some("\0\0")), ("a", Some("1")), (&long[..], None), ("a", Some("2"))];
+    let copy = |record| record_of(&Content::from_record(record, "q").to_batch(NOW_MS).expect("small"));
+    for given in [&headers[..], &headers[1..]] {
+        let first = copy(record_with(given));
+        let kept: Headers = first.headers.clone().filter(|header| !header.key.starts_with(RESERVED)).collect();
+        assert_eq!(kept, record_with(&[headers[1], headers[2], headers[3], ("kafka.key", Some("key"))]).headers);
+        assert_eq!(copy(first.clone()), first);
+    }
 }
 
 #[test]

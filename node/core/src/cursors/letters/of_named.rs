@@ -13,7 +13,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use super::{BACKOFF, Outbox};
-use crate::base::message::record;
+use crate::base::message::{is_marked, marked, record};
 use crate::cursors::{CURSOR, Cursors, Handle, PublishOptions};
 
 /// How the names of a dead letter's own headers begin.
@@ -100,6 +100,10 @@ impl Outbox for OfNamed<'_> {
         let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
         let mut letter = BatchBuilder::new(Compression::None);
+        // Readers tell by the mark that no Kafka client has written the message.
+        if is_marked(batch) {
+            letter = marked(letter);
+        }
         letter.push_with_headers(
             self.cursors.clock().stamp_ms(),
             record.key.as_deref(),

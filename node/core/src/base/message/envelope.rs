@@ -1,0 +1,221 @@
+//! The envelope: a record's key and headers as one line of JSON, for a reader whose protocol cannot carry them all.
+//! Invariants: an envelope is made for one delivery, and is never stored; a message that arrives whole gets none.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use wire::amqp::{Properties, RawProperties, Table, TableBuilder, Value, frame};
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder, Header, Record};
+
+use super::headers::{AmqpHeaders, as_headers};
+use super::{BATCH_BYTES_MAX, BLIND_KEY, Content, ENVELOPE, PROPERTIES, REDIS_VALUE, is_marked};
+
+/// The value of the header `ENVELOPE` if the envelope is the first line of the body.
+const IN_BODY: &str = "body";
+/// What AMQP's header frame holds besides the properties: class, weight and the size of the body.
+const HEADER_FRAME_BYTES: usize = frame::OVERHEAD_BYTES + 12;
+/// Enough for a table's length, the entry `IN_BODY` and a delivery's own entry.
+const SPARE_BYTES: usize = 128;
+
+/// `{"key":KEY,"headers":[[NAME,VALUE],...]}`, each in base64 or null.
+pub fn text(record: &Record) -> String {
+    let mut text = String::from(r#"{"key":"#);
+    put(&mut text, record.key.as_deref());
+    text.push_str(r#","headers":["#);
+
+    let is_amqp = properties_of(record).is_some();
+    for (place, header) in record.headers.clone().filter(|header| !is_amqp || header.key != BLIND_KEY).enumerate() {
+        text.push_str(if place == 0 { "[" } else { ",[" });
+        put(&mut text, Some(&header.key[..]));
+        text.push(',');
+        put(&mut text, header.value.as_deref());
+        text.push(']');
+    }
+    text + "]}"
+}
+
+fn put(text: &mut String, bytes: Option<&[u8]>) {
+    let Some(bytes) = bytes else { return text.push_str("null") };
+    text.push('"');
+    BASE64.encode_string(bytes, text);
+    text.push('"');
+}
+
+/// The properties of a record that is an AMQP message. Without a value, a record is an entry of Redis or a tombstone.
+fn properties_of(record: &Record) -> Option<RawProperties> {
+    record.value.as_ref()?;
+    let mut named = record.headers.clone().filter(|header| header.key == PROPERTIES);
+    named.find_map(|header| RawProperties::from_bytes(header.value?).ok())
+}
+
+/// Calls `show` with each of the application's headers, for a reader that is not AMQP's. `show` returns whether the
+/// header arrives whole. Returns whether all do; otherwise the reader needs the envelope.
+pub fn show_headers(record: &Record, mut show: impl FnMut(&Header) -> bool) -> bool {
+    let mut entries = properties_of(record).map(|properties| as_headers(&properties).peekable());
+    let mut amqp = AmqpHeaders::default();
+    let mut is_whole = true;
+    for header in record.headers.clone() {
+        if let Some(entries) = &mut entries {
+            if amqp.take(&header) {
+                continue;
+            }
+            entries.next_if(|entry| entry.as_ref() == Some(&header));
+        }
+        is_whole &= show(&header);
+    }
+    is_whole && entries.is_none_or(|mut unshown| unshown.next().is_none())
+}
+
+/// Calls `field` with each name and value of a record's entry. A record of another protocol begins with the fields
+/// `value` and `key`, and ends with its envelope if a header can be no field.
+pub fn for_redis(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
+    let Record { key, value, headers, .. } = record;
+    let mut is_value_ahead =
+        value.is_some() && headers.clone().any(|header| header.key == REDIS_VALUE && header.value.is_some());
+    let is_value_first = value.is_some() && !is_value_ahead;
+    let body = value.as_deref().unwrap_or_default();
+
+    // Every entry has a field.
+    if is_value_first || (key.is_none() && headers.is_empty()) {
+        field(b"value", body);
+    }
+    if let Some(key) = key {
+        field(b"key", key);
+    }
+    let is_whole = show_headers(record, |header| {
+        let Some(text) = header.value.as_deref() else { return false };
+        match &header.key[..] {
+            // Most clients read an entry into a map, where these would replace the record's value and key.
+            b"value" if is_value_first && !body.is_empty() => return false,
+            b"key" if key.is_some() => return false,
+            ENVELOPE if is_value_first || key.is_some() => return false,
+            REDIS_VALUE if is_value_ahead => {
+                is_value_ahead = false;
+                field(text, body);
+            }
+            name => field(name, text),
+        }
+        true
+    });
+    if !is_whole {
+        field(ENVELOPE, text(record).as_bytes());
+    }
+}
+
+/// The batch that a Kafka client gets in place of a stored one, if another protocol has written a header whose name is
+/// not UTF-8. Clients decode names as text, and some crash at such a name.
+pub fn for_kafka(stored: &Bytes) -> Option<Bytes> {
+    if !is_marked(stored) {
+        return None;
+    }
+    let batch = Batch::take(&mut stored.clone()).ok()?;
+    if batch.header().last_offset_delta != 0 || batch.header().compression() != Ok(Compression::None) {
+        return None;
+    }
+    let record = batch.records(BATCH_BYTES_MAX).ok()?.next()?.ok()?;
+    let is_text = |header: &Header| str::from_utf8(&header.key).is_ok();
+    if record.headers.clone().all(|header| is_text(&header)) {
+        return None;
+    }
+
+    let envelope = text(&record);
+    let kept: Vec<_> = record.headers.clone().filter(|header| is_text(header) && header.key != ENVELOPE).collect();
+    let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
+    headers.push((ENVELOPE, Some(envelope.as_bytes())));
+    let mut served = BatchBuilder::new(Compression::None);
+    served.push_with_headers(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+    served.build().ok()
+}
+
+/// A record as an AMQP client gets it, whose frames hold `frame_bytes_max`. `own` is a header of this delivery, in
+/// place of the publisher's of that name.
+pub fn for_amqp(record: &Record, queue: &str, own: Option<(&str, i64)>, frame_bytes_max: usize) -> Content {
+    let room = frame_bytes_max.saturating_sub(HEADER_FRAME_BYTES);
+    let fits = |properties: &RawProperties| properties.as_bytes().len() <= room;
+    let with_own = |properties: RawProperties| match own {
+        Some((name, number)) => with_header(&properties, name.as_bytes(), &Value::I64(number)),
+        None => properties,
+    };
+
+    let mut content = Content::from_record(record.clone(), queue);
+    content.properties = with_own(content.properties);
+    if content.other_headers.is_empty() && fits(&content.properties) {
+        return content;
+    }
+
+    let envelope = Bytes::from(text(record));
+    if envelope.len() < room {
+        let properties = with_header(&content.properties, ENVELOPE, &Value::Str(envelope.clone()));
+        if fits(&properties) {
+            return Content { properties, ..content };
+        }
+    }
+
+    let properties = with_own(with_header(&thinned(&content.properties, room), ENVELOPE, &Value::text(IN_BODY)));
+    let body = [&envelope[..], &b"\n"[..], &content.body[..]].concat().into();
+    Content { properties, body, ..content }
+}
+
+/// Sets a header, in place of those of that name.
+fn with_header(properties: &RawProperties, header: &[u8], value: &Value) -> RawProperties {
+    let properties = properties.read();
+    let kept = properties.headers.iter().flat_map(Table::iter).filter(|(name, _)| **name != *header);
+    let kept = kept.fold(TableBuilder::default(), |table, (name, value)| table.put(&*name, &value));
+    Properties { headers: kept.put(header, value).build().ok(), ..properties }.to_raw()
+}
+
+/// Leaves out headers until the properties fit into `room`. A header gets at most half of what is left, so that a large
+/// one does not crowd out small ones, such as `x-death`.
+fn thinned(properties: &RawProperties, room: usize) -> RawProperties {
+    let mut properties = properties.read();
+    let table = properties.headers.take().unwrap_or_default();
+    let mut left = room.saturating_sub(properties.to_raw().as_bytes().len() + SPARE_BYTES);
+
+    let mut kept = TableBuilder::default();
+    for (name, value) in table.iter() {
+        let entry = TableBuilder::default().put(&*name, &value).build().unwrap_or_default();
+        if entry.as_bytes().len() <= left / 2 {
+            left -= entry.as_bytes().len();
+            kept = kept.put_all(&entry);
+        }
+    }
+    Properties { headers: kept.build().ok(), ..properties }.to_raw()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{NOW_MS, record_of, record_with, with_headers};
+    use super::*;
+
+    #[test]
+    fn an_envelope_tells_null_from_empty_and_keeps_repeated_names() {
+        let record = record_with(&[("a", Some("\r\n")), ("a", None), ("", Some(""))]);
+        assert_eq!(text(&record), r#"{"key":"a2V5","headers":[["YQ==","DQo="],["YQ==",null],["",""]]}"#);
+
+        let content = for_amqp(&record, "q", None, frame::FRAME_MIN_BYTES);
+        let table = content.properties.read().headers.expect("headers");
+        assert_eq!(table.get("flotilla.envelope"), Some(Value::text(&text(&record))));
+        assert_eq!((table.get("a"), &content.body[..]), (Some(Value::Void), &b"body"[..]));
+    }
+
+    #[test]
+    fn only_properties_that_exceed_a_frame_move_into_the_body() {
+        for size in 3_900..4_200 {
+            let headers = TableBuilder::default().put("large", &Value::text(&"x".repeat(size)));
+            let message = with_headers(headers.put("small", &Value::I32(1)));
+            let record = record_of(&message.to_batch(NOW_MS).expect("small"));
+            let whole = for_amqp(&record, "q", Some(("x-stream-offset", 7)), 1 << 17);
+            let fitted = for_amqp(&record, "q", Some(("x-stream-offset", 7)), 4_096);
+            if whole.properties.as_bytes().len() + 20 <= 4_096 {
+                assert_eq!(fitted, whole);
+                continue;
+            }
+
+            let table = fitted.properties.read().headers.expect("headers");
+            let values = ["large", "small", "x-stream-offset", "flotilla.envelope"].map(|name| table.get(name));
+            assert_eq!(values, [None, Some(Value::I32(1)), Some(Value::I64(7)), Some(Value::text("body"))]);
+            assert_eq!(fitted.body, text(&record) + "\nhello");
+        }
+    }
+}
