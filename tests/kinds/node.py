@@ -1,0 +1,145 @@
+"""A dev cluster of one node, with a real client at each door. Whatever the node refuses raises `Refused`."""
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Coroutine, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import nats
+import pika
+import redis
+from common import BINARY
+from confluent_kafka import KafkaException, Producer
+from confluent_kafka.admin import AdminClient
+from pika.adapters.blocking_connection import BlockingChannel
+
+TIMEOUT_S = 30
+LISTENERS = ("kafka", "amqp", "admin", "peer", "redis", "nats")
+PORTS = {listener: int(sys.argv[1]) + step for step, listener in enumerate(LISTENERS)}
+ADDRESSES = {listener: f"127.0.0.1:{port}" for listener, port in PORTS.items()}
+RETENTION_CHECK_MS = 200
+
+LOOP = asyncio.new_event_loop()
+threading.Thread(target=LOOP.run_forever, daemon=True).start()
+
+
+class Refused(Exception):
+    pass
+
+
+def wait(call: Coroutine[Any, Any, Any]) -> Any:
+    return asyncio.run_coroutine_threadsafe(call, LOOP).result()
+
+
+def result(futures: dict[Any, Future[Any]]) -> Any:
+    """The result of a request of Kafka's admin client about one thing."""
+    [future] = futures.values()
+    try:
+        return future.result(TIMEOUT_S)
+    except KafkaException as refusal:
+        raise Refused(refusal) from None
+
+
+def flotilla(*words: str) -> subprocess.CompletedProcess[str]:
+    variables = os.environ | {"FLOTILLA_ADMIN": ADDRESSES["admin"], "FLOTILLA_BOOTSTRAP": ADDRESSES["kafka"]}
+    ended = subprocess.run([BINARY, *words], env=variables, input="job\n", capture_output=True, text=True)
+    assert "Usage:" not in ended.stderr, ended.stderr
+    if ended.returncode:
+        raise Refused(ended.stderr)
+    return ended
+
+
+def http(method: str, path: str, body: object = None) -> Any:
+    headers = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q=", "Content-Type": "application/json"}  # guest:guest
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"http://{ADDRESSES['admin']}{path}", data, headers, method=method)
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        return json.loads(opener.open(request, timeout=TIMEOUT_S).read() or "null")
+    except urllib.error.HTTPError as refusal:
+        raise Refused(refusal.read().decode()) from None
+
+
+@contextmanager
+def channel() -> Iterator[BlockingChannel]:
+    """A channel with confirms, on a connection of its own, since a refusal may close the connection."""
+    try:
+        with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORTS["amqp"])) as connection:
+            opened = connection.channel()
+            opened.confirm_delivery()
+            yield opened
+    except (
+        pika.exceptions.ChannelClosedByBroker,
+        pika.exceptions.ConnectionClosedByBroker,
+        pika.exceptions.NackError,
+        pika.exceptions.UnroutableError,
+    ) as refusal:
+        raise Refused(repr(refusal)) from None
+
+
+class Clients:
+    def __init__(self) -> None:
+        kafka = {"bootstrap.servers": ADDRESSES["kafka"], "log_level": 0, "retry.backoff.ms": 20}
+        self.admin = AdminClient(kafka)
+        self.producer = Producer(kafka | {"linger.ms": 0, "message.timeout.ms": TIMEOUT_S * 1000})
+        self.redis = redis.Redis("127.0.0.1", PORTS["redis"], protocol=2, decode_responses=True)
+        self.redis.response_callbacks.clear()
+        self.nats = wait(nats.connect(f"nats://{ADDRESSES['nats']}", reconnect_time_wait=0.1))
+
+    def produce(self, topic: str) -> None:
+        reports = []
+        self.producer.produce(topic, "job", on_delivery=lambda error, _: reports.append(error))
+        while not reports:
+            self.producer.poll(0.01)
+        if reports[0]:
+            raise Refused(reports[0])
+
+    def command(self, *words: str) -> Any:
+        try:
+            return self.redis.execute_command(*words)
+        except redis.ResponseError as refusal:
+            raise Refused(refusal) from None
+
+    def request(self, subject: str, body: str = "", headers: dict[str, str] | None = None) -> Any:
+        """Returns the JSON of a response, or else the message."""
+        try:
+            # Only a request in the old style takes a consumer's message as its reply, and only a new one has headers.
+            reply = wait(self.nats.request(subject, body.encode(), TIMEOUT_S, old_style=not headers, headers=headers))
+        except nats.errors.NoRespondersError as refusal:
+            raise Refused(refusal) from None
+        if "Status" in (reply.headers or {}):
+            raise Refused(reply.headers)
+        if not reply.data.startswith(b"{"):
+            return reply
+        response = json.loads(reply.data)
+        if "error" in response:
+            raise Refused(response["error"])
+        return response
+
+    def api(self, subject: str, body: object = None) -> Any:
+        return self.request(f"$JS.API.{subject}", "" if body is None else json.dumps(body))
+
+
+@contextmanager
+def started(data: Path) -> Iterator[Clients]:
+    command = [BINARY, "dev", "--plain", "--nodes", "1", "--data", data]
+    command += [f"--{listener}-port={port}" for listener, port in PORTS.items()]
+    command += ["--set=redis.flush=true", f"--set=storage.retention_check={RETENTION_CHECK_MS}ms"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as dev:
+        try:
+            assert any(json.loads(line)["event"] == "ready" for line in dev.stdout), "the node did not start"
+            clients = Clients()
+            yield clients
+            wait(clients.nats.close())
+        finally:
+            dev.terminate()
+            dev.communicate()

@@ -1,0 +1,153 @@
+"""Sends the verb of a row to a log. A verb of Redis, NATS, HTTP or the command line is sent as the table writes it."""
+
+import re
+import warnings
+from collections.abc import Callable
+from contextlib import closing
+from subprocess import CompletedProcess
+
+import kafka
+from common import WORK
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
+from logs import DAY_MS, MESSAGES, Log
+from node import ADDRESSES, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
+from pika.adapters.blocking_connection import BlockingChannel
+
+# confluent-kafka warns of AlterConfigs.
+warnings.simplefilter("ignore", DeprecationWarning)
+
+
+def filled(text: str, log: Log) -> str:
+    """Replaces the table's placeholders."""
+
+    def entry_id(index: int) -> str:
+        return log.clients.command("XRANGE", log.name, "-", "+")[index][0]
+
+    values = {
+        "LOG": lambda: log.name,
+        "WORKERS": lambda: log.consumer,
+        "SUBJECT": lambda: log.subject,
+        "FOLDER": lambda: str(WORK / log.name),
+        "FIRST": lambda: entry_id(0),
+        "LAST": lambda: entry_id(-1),
+    }
+    return re.sub(rf"\b({'|'.join(values)})\b", lambda word: values[word[0]](), text)
+
+
+def delete_offset(log: Log) -> None:
+    with closing(kafka.KafkaAdminClient(bootstrap_servers=ADDRESSES["kafka"])) as admin:
+        try:
+            admin.delete_group_offsets(log.consumer, [kafka.TopicPartition(log.name, 0)])
+        except kafka.errors.GroupIdNotFoundError as refusal:
+            raise Refused(refusal) from None
+
+
+def alter_configs(log: Log) -> None:
+    result(log.clients.admin.alter_configs([ConfigResource("topic", log.name, set_config={"retention.ms": "1"})]))
+
+
+KAFKA: dict[str, Callable[[Log], object]] = {
+    "Produce": lambda log: log.clients.produce(log.name),
+    "CreateTopics": lambda log: result(log.clients.admin.create_topics([NewTopic(log.name, 1)])),
+    "CreatePartitions": lambda log: result(log.clients.admin.create_partitions([NewPartitions(log.name, 2)])),
+    "AlterConfigs retention.ms=1": alter_configs,
+    "IncrementalAlterConfigs retention.ms=1": lambda log: log.set_config("retention.ms", 1),
+    "DeleteRecords": lambda log: result(log.clients.admin.delete_records([TopicPartition(log.name, 0, 2)])),
+    "DeleteTopics": lambda log: result(log.clients.admin.delete_topics([log.name])),
+    "OffsetCommit": lambda log: log.commit(2),
+    "OffsetDelete": delete_offset,
+    "DeleteGroups": lambda log: result(log.clients.admin.delete_consumer_groups([log.consumer])),
+}
+
+
+def consume(amqp: BlockingChannel, log: Log) -> None:
+    amqp.basic_qos(prefetch_count=1)
+    amqp.basic_consume(log.name, lambda *_: None)
+
+
+def receive(amqp: BlockingChannel, log: Log) -> int:
+    """Returns the delivery tag of the first message."""
+    amqp.basic_qos(prefetch_count=1)
+    method, _, _ = next(amqp.consume(log.name, arguments={"x-stream-offset": "first"}, inactivity_timeout=TIMEOUT_S))
+    return method.delivery_tag
+
+
+AMQP: dict[str, Callable[[BlockingChannel, Log], object]] = {
+    "basic.publish": lambda amqp, log: amqp.basic_publish("", log.name, b"job", mandatory=True),
+    "basic.publish amq.nats": lambda amqp, log: amqp.basic_publish("amq.nats", log.subject, b"job", mandatory=True),
+    "basic.publish amq.direct": lambda amqp, log: amqp.basic_publish("amq.direct", log.name, b"job", mandatory=True),
+    "queue.declare": lambda amqp, log: amqp.queue_declare(log.name, durable=True),
+    "queue.declare stream": lambda amqp, log: amqp.queue_declare(
+        log.name, durable=True, arguments={"x-queue-type": "stream"}
+    ),
+    "queue.bind amq.direct": lambda amqp, log: amqp.queue_bind(log.name, "amq.direct", log.name),
+    "queue.bind amq.nats": lambda amqp, log: amqp.queue_bind(log.name, "amq.nats", f"{log.stem}.other"),
+    "queue.unbind amq.nats": lambda amqp, log: amqp.queue_unbind(log.name, "amq.nats", log.subject),
+    "basic.consume": consume,
+    "basic.ack": lambda amqp, log: amqp.basic_ack(receive(amqp, log)),
+    "basic.reject": lambda amqp, log: amqp.basic_reject(receive(amqp, log), requeue=False),
+    "basic.nack": lambda amqp, log: amqp.basic_nack(receive(amqp, log), requeue=False),
+    "basic.get": lambda amqp, log: amqp.basic_get(log.name, auto_ack=True),
+    "queue.purge": lambda amqp, log: amqp.queue_purge(log.name),
+    "queue.delete": lambda amqp, log: amqp.queue_delete(log.name),
+    "queue.delete if-unused": lambda amqp, log: amqp.queue_delete(log.name, if_unused=True),
+    "queue.delete if-empty": lambda amqp, log: amqp.queue_delete(log.name, if_empty=True),
+}
+
+
+def by_amqp(verb: str, log: Log) -> None:
+    with channel() as amqp:
+        for step in verb.split("; "):
+            AMQP[step](amqp, log)
+
+
+def by_redis(verb: str, log: Log) -> None:
+    log.clients.command(*filled(verb, log).split())
+
+
+def consumer(log: Log, name: str) -> dict[str, object]:
+    return {"stream_name": log.name, "config": {"durable_name": name, "ack_policy": "explicit"}}
+
+
+BODIES: dict[str, Callable[[Log], object]] = {
+    "STREAM.CREATE": lambda log: log.config(),
+    "STREAM.UPDATE": lambda log: log.config() | {"max_age": 2 * DAY_MS * 1_000_000},
+    "STREAM.MSG.DELETE": lambda log: {"seq": MESSAGES},
+    "CONSUMER.CREATE": lambda log: consumer(log, "new"),
+    "CONSUMER.DURABLE.CREATE": lambda log: consumer(log, log.consumer),
+}
+
+
+def by_nats(verb: str, log: Log) -> None:
+    clients = log.clients
+    match verb.split():
+        case ["PUB", "SUBJECT"]:
+            clients.request(log.subject, "job")
+        case ["HPUB", "SUBJECT", header]:
+            clients.request(log.subject, "job", dict([header.split(":")]))
+        case ["$JS.ACK", word]:
+            wait(clients.nats.publish(log.ack_subject, word.encode()))
+            wait(clients.nats.flush())
+        case _:
+            body = next((body(log) for start, body in BODIES.items() if verb.startswith(start)), None)
+            clients.api(filled(verb, log), body)
+
+
+def by_http(verb: str, log: Log) -> None:
+    method, path = filled(verb, log).split()
+    http(method, path, {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"} if method == "POST" else None)
+
+
+def by_command(verb: str, log: Log) -> CompletedProcess[str]:
+    return flotilla(*filled(verb, log).split())
+
+
+SENDERS: dict[str, Callable[[str, Log], object]] = {
+    "Kafka": lambda verb, log: KAFKA[verb](log),
+    "AMQP": by_amqp,
+    "Redis": by_redis,
+    "NATS": by_nats,
+    "Management API": by_http,
+    "Commands": by_command,
+}
