@@ -164,7 +164,8 @@ groups:
               label_replace(flotilla_consumer_lag_seconds{kind="kafka_group"}, "group", "$1", "consumer", "(.*)")
               or label_replace(flotilla_consumer_lag_seconds{kind!~"kafka_group|queue"}, "cursor", "$1", "consumer", "(.*)")
               or label_replace(
-                flotilla_consumer_lag_seconds{kind="queue"} and max_over_time(flotilla_consumer_members{kind="queue"}[1d]) > 0,
+                flotilla_consumer_lag_seconds{kind="queue"}
+                and on (job, topic) max_over_time(flotilla_consumer_members{kind="queue"}[1d]) > 0,
                 "queue", "$1", "consumer", "(.*)"
               )
               or (flotilla_consumer_group_lag_seconds or flotilla_cursor_lag_seconds) unless on (job, instance) flotilla_ephemeral_consumers

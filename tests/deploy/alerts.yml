@@ -348,7 +348,9 @@ tests:
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="redis_group", consumer="r", topic="t"}', values: 301x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="jetstream_consumer", consumer="j", topic="t"}', values: 300x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 301x9 }
-      - { series: 'flotilla_consumer_members{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 1 0x8 }
+      # Only the queue's last leader has seen its worker.
+      - { series: 'flotilla_consumer_members{job="pods", instance="a2", kind="queue", consumer="q", topic="q"}', values: 1 stale }
+      - { series: 'flotilla_consumer_members{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 0x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="queue", consumer="dead", topic="dead"}', values: 301x9 }
       - { series: 'flotilla_consumer_members{job="pods", instance="a1", kind="queue", consumer="dead", topic="dead"}', values: 0x9 }
       - { series: 'flotilla_cursor_lag_seconds{job="pods", instance="a1", cursor="watcher", topic="KV_b", partition="0"}', values: 301x9 }
