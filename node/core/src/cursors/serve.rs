@@ -126,8 +126,8 @@ impl Cursors {
     }
 
     async fn serve_stream(&self, handle: &Handle, call: Call) -> (Response, Vec<Bytes>) {
-        // Gateways also search for their own ends, as for the start of a consumer.
-        let is_read = !matches!(call, Call::Search(..));
+        // Searches and fetches by offset consume nothing: the console and the gateways' own lookups use them.
+        let is_read = !matches!(call, Call::Search(..) | Call::Fetch(_));
         match self.serve_call(handle, call).await {
             Ok((outcome, parts)) => {
                 if is_read && let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {
