@@ -97,6 +97,8 @@ async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
     let cursors = rooms.queues.cursors();
     let v1 = V1::of(&nodes[0]).await;
     let stream = redis_stream(rooms).await;
+    let future = CursorStart::After { id: Id { ms: 2, seq: 0 }, read: None };
+    cursors.open(&Permit::node(stream.cursor("early")), future).await.unwrap();
 
     // The leader skips nothing behind the first message that passes.
     add(rooms, &stream, "eu", 1).await;
@@ -111,6 +113,7 @@ async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
     cursors.take(&group, TakeRequest { consumer: "ann".to_owned(), count: 2 }, &handover).await.unwrap();
     has(&v1, "europe", json!([0, 3, 0])).await;
     has(&v1, "workers", json!([1, 4, 2])).await;
+    assert_eq!(has(&v1, "early", json!([0, 0, 0])).await["lag_seconds"], 0.0);
 
     let removed = [2, 3].map(|seq| Id { ms: 1, seq });
     assert_eq!(cursors.remove(&Permit::node(stream.clone()), &removed).await, Ok(2));

@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
-use model::stream::{Leases, NamedCursorView};
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, Leases, NamedCursorView, Position};
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -288,10 +289,20 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
 /// `None` for a replica that holds no records.
 fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorView>> {
     local.raft().partition(|machine| {
-        let stream = machine.stream();
-        let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
-        chosen.map(|(_, cursor)| cursor.view(stream, machine.extent())).collect()
+        let chosen = machine.stream().cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
+        chosen.map(|(_, cursor)| view_of(cursor, machine)).collect()
     })
+}
+
+/// Nothing waits for a Redis group that starts at an id which its stream has yet to reach.
+fn view_of(cursor: &Cursor, machine: &PartitionMachine) -> NamedCursorView {
+    let (stream, extent) = (machine.stream(), machine.extent());
+    let view = cursor.view(stream, extent);
+    let id = stream.view(extent).last;
+    if cursor.unread(extent).next().is_some_and(|(offset, _)| view.progress.passes_over(Position { offset, id })) {
+        return NamedCursorView { unread: 0, oldest: cursor.oldest_pending(stream, extent), ..view };
+    }
+    view
 }
 
 fn encoded_bytes_max(view: &NamedCursorView) -> usize {
