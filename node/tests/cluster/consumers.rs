@@ -1,4 +1,6 @@
 //! The one view of consumers: its rows, and the findings, charts and metrics that are made of them.
+use std::time::Duration;
+
 use model::PartitionIndex;
 use model::stream::{Id, Leases, Rules, WantedId};
 use node::access::{Caller, Permit};
@@ -9,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::admin::fetch;
 use crate::cluster::inspecting::with_records;
 use crate::cluster::v1::{V1, column};
-use crate::cluster::world::World;
+use crate::cluster::world::{World, eventually, ready};
 use crate::support::node::until;
 
 /// Waits until the consumer's members, waiting messages and messages in flight are these, and its age is known.
@@ -130,4 +132,28 @@ async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
         };
         v1.until(&format!("/v1/history?{query}"), is_right).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counting_for_a_filter_wakes_no_log() {
+    let world = World::new(1, 1);
+    let mut config = world.config(1);
+    config.raft.quiesce_after = Duration::from_millis(300);
+    let node = world.start_with(config).await.unwrap();
+    let rooms = node.rooms();
+    ready(rooms).await;
+    let v1 = V1::of(&node).await;
+    let stream = redis_stream(rooms).await;
+
+    // The leader skips nothing behind the first message that passes, so only the report reads the others.
+    add(rooms, &stream, "eu", 1).await;
+    filtered(rooms, &stream, "europe", "eu", None).await;
+    rooms.queues.cursors().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
+    add(rooms, &stream, "us", 2).await;
+    add(rooms, &stream, "eu", 3).await;
+    let is_asleep = || rooms.cluster.groups().iter().any(|group| group.asleep);
+    eventually("the stream sleeps", is_asleep).await;
+
+    has(&v1, "europe", json!([0, 2, 0])).await;
+    assert!(is_asleep());
 }
