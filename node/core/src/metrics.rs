@@ -25,6 +25,7 @@ use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use wire::kafka::BatchHeader;
 
 pub use self::compaction::Compaction;
 pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};
@@ -216,10 +217,13 @@ pub struct TopicTraffic {
 }
 
 impl TopicTraffic {
-    /// Counts batches that leave for a client.
-    pub fn note_fetched(&self, batches: &[Bytes]) {
+    /// Counts batches of which a client gets only `records`, and so only their share of the bytes.
+    pub fn note_fetched(&self, batches: &[Bytes], records: usize) {
+        let bytes: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
+        let headers = batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok());
+        let held: u64 = headers.map(|header| u64::from(header.record_count.unsigned_abs())).sum();
         self.fetched_batches.inc_by(batches.len() as u64);
-        self.fetched_bytes.inc_by(batches.iter().map(|batch| batch.len() as u64).sum());
+        self.fetched_bytes.inc_by(bytes * records as u64 / held.max(1));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The order in which the commands of one Redis connection take effect.
+//! The order in which the commands of one Redis connection take effect, and what a read counts.
 use std::time::Duration;
 
 use model::NodeId;
@@ -7,12 +7,13 @@ use model::controller::{Command, CreateTopics, NewTopic};
 use node::access::Permit;
 use node::cluster::random_topic_id;
 use node::config::{Extras, Redis};
+use node::seams::formats::Formats;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::queues::declare;
-use crate::support::node::{Node, start_three_with_extras};
+use crate::support::node::{Node, batch, produce, produced, start_three_with_extras, start_with_doors};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -89,4 +90,17 @@ async fn exec_makes_no_change_after_one_that_meets_a_bound_but_goes_on_after_a_m
     let replies = client.ask("MULTI; XADD jobs 1-1 a 1; XACK jobs workers 1-1; EXEC", 6).await;
     assert!(replies[4].contains("equal or smaller"), "{replies:?}");
     assert_eq!(replies[5], ":1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_counts_the_bytes_of_its_entries_and_not_of_their_batch() {
+    let node = start_with_doors(Formats::OURS).await;
+    node.topic("jobs", 1).await;
+    let value = "x".repeat(1_000);
+    let written = node.client().await.call(9, &produce("jobs", 0, batch(&[value.as_str(); 10]))).await;
+    assert_eq!(produced(&written).error_code, 0);
+
+    assert_eq!(Client::connect(&node).await.ask("XRANGE jobs - + COUNT 1", 1).await, ["*1"]);
+    let fetched = node.rooms().metrics().traffic_of("jobs").fetched_bytes.get();
+    assert!((1_000..2_000).contains(&fetched), "{fetched}");
 }

@@ -130,10 +130,12 @@ impl Cursors {
         let is_read = !matches!(call, Call::Search(..) | Call::Fetch(_));
         match self.serve_call(handle, call).await {
             Ok((outcome, parts)) => {
-                if is_read && let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {
-                    handle.of_named.records_read.fetch_add(page.records.len() as u64, Ordering::Relaxed);
+                if let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {
+                    handle.local.traffic().note_fetched(&parts, page.records.len());
+                    if is_read {
+                        handle.of_named.records_read.fetch_add(page.records.len() as u64, Ordering::Relaxed);
+                    }
                 }
-                handle.local.traffic().note_fetched(&parts);
                 (Response::Stream(Ok(outcome)), parts)
             }
             Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
@@ -147,7 +149,7 @@ impl Cursors {
             Ok(mut found) => match found.batches.remove(&item.offset) {
                 Some((_, batch)) => {
                     let parts = vec![batch];
-                    handle.local.traffic().note_fetched(&parts);
+                    handle.local.traffic().note_fetched(&parts, 1);
                     (response, parts)
                 }
                 None => {

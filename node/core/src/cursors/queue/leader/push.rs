@@ -83,7 +83,7 @@ pub(super) async fn run(cursors: Cursors, handle: Arc<Handle>, push: Push) -> Pu
             left.push(outgoing);
         }
     }
-    handle.local.traffic().note_fetched(&parts);
+    handle.local.traffic().note_fetched(&parts, sent.len());
     let missing = found.missing;
     let request = Request::Deliver { attachment, push: number, items: sent };
     again(cursors, handle, Sent { to, request, parts, missing, left }).await
