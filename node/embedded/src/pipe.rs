@@ -58,7 +58,7 @@ impl Net for HostNet {
             let at: SocketAddr = address.parse().map_err(io::Error::other)?;
             let socket = if at.port() == 0 { None } else { Some(TcpNet.bind(address).await?) };
             let pipes = if at == self.amqp { self.pipes.lock().take() } else { None };
-            Ok(Box::new(Bound { at, socket, pipes }) as Box<dyn Listener>)
+            Ok(Box::new(Bound { at, socket, pipes, last_port: 0 }) as Box<dyn Listener>)
         })
     }
 
@@ -74,15 +74,20 @@ struct Bound {
     at: SocketAddr,
     socket: Option<Box<dyn Listener>>,
     pipes: Option<mpsc::Receiver<DuplexStream>>,
+    /// Each pipe comes from a port of its own, since an operator closes a connection by its addresses.
+    last_port: u16,
 }
 
 impl Listener for Bound {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
-        let Self { at, socket, pipes } = self;
+        let Self { at, socket, pipes, last_port } = self;
         Box::pin(async move {
             tokio::select! {
                 Some(accepted) = async { Some(socket.as_mut()?.accept().await) } => accepted,
-                Some(pipe) = async { pipes.as_mut()?.recv().await } => Ok(Stream::new(Pipe(pipe), *at, *at)),
+                Some(pipe) = async { pipes.as_mut()?.recv().await } => {
+                    *last_port = last_port.wrapping_add(1);
+                    Ok(Stream::new(Pipe(pipe), *at, SocketAddr::new(at.ip(), *last_port)))
+                }
                 else => std::future::pending().await,
             }
         })
