@@ -1,5 +1,7 @@
 //! Logins, TLS and revocations at the Redis port, as redis-cli sees them. `rights.txt` has what each command needs.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::Command;
 
 use harness::Servers;
@@ -8,7 +10,7 @@ use harness::redis::{cli, send};
 use serde_json::Value;
 
 use crate::site::{OWNER, Site, password_of};
-use crate::{assert_has, until};
+use crate::{PATIENCE, assert_has, until};
 
 /// One node with a Redis port, which is ready.
 pub fn site(settings: &[&str]) -> Site {
@@ -72,7 +74,7 @@ fn the_redis_port_obeys_the_switches_for_logins_and_tls() {
 }
 
 #[test]
-fn a_revocation_ends_blocked_reads_and_refuses_queued_commands() {
+fn a_revocation_or_an_operator_ends_blocked_reads_and_queued_commands_are_refused() {
     let site = site(&[]);
     site.add_user("ann", "none");
     site.add_user("bob", "admin");
@@ -99,6 +101,20 @@ fn a_revocation_ends_blocked_reads_and_refuses_queued_commands() {
         site.as_owner("acl rm ann read,write --topic feed");
         assert_has(&of_stream.join().expect("a thread"), "NOPERM");
     });
+
+    let mut till = TcpStream::connect(site.node().redis()).expect("the node listens");
+    till.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    till.write_all(b"HELLO 2 AUTH bob password-of-bob SETNAME till\r\nXREAD BLOCK 0 STREAMS feed $\r\n").expect("sent");
+    until("the read is blocked", || as_bob("INFO clients").contains("blocked_clients:1"));
+    let from = till.local_addr().expect("an address").to_string();
+    let listed = site.as_owner("connection ls");
+    let parts = [from.as_str(), " redis ", " bob ", " till"];
+    assert!(listed.lines().any(|row| parts.iter().all(|part| row.contains(part))), "{listed}");
+
+    assert_has(&site.as_owner(&format!("connection close {from}")), &format!("closed {from} -> "));
+    till.read_to_end(&mut Vec::new()).expect("the node closes the socket");
+    until("the read has ended", || as_bob("INFO clients").contains("blocked_clients:0"));
+    assert_has(&site.audit(), "action=DELETE /v1/connections/127.0.0.1");
 
     assert_has(&writer.ask("EXEC"), "NOPERM");
     assert_eq!(as_bob("XLEN feed; DEL feed"), "(integer) 0\n(integer) 1\n");
