@@ -187,7 +187,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 /// An operator may change a JetStream consumer, which Redis' clients may not, and should know that it is one.
 async fn note_kind(at: At<'_>, which: &Which) {
     let detail = get(at.address, &at.path(which, "")).await.and_then(|response| response.json::<NamedCursorDetail>());
-    if detail.is_ok_and(|detail| detail.is_jetstream_consumer) {
+    if detail.is_ok_and(|detail| detail.cursor.leases) {
         note(format!("{} is a JetStream consumer", which.name));
     }
 }

@@ -21,7 +21,7 @@ const MESSAGES: usize = 15;
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let NamedCursorDetail { cursor, consumers, .. } = request.rooms.queues.cursors().cursor_detail(&named).await?;
+    let NamedCursorDetail { cursor, consumers } = request.rooms.queues.cursors().cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
     let kind = named.stream.queue().kind();
     let peeked = match request.rooms.access.authorize_quietly(&request.caller, Read, named.into_inner()) {

@@ -54,9 +54,6 @@ pub struct NamedCursorDetail {
     pub cursor: NamedCursorReport,
     /// The consumers, by name.
     pub consumers: Vec<CursorConsumer>,
-    /// Whether a NATS client has made the cursor.
-    #[serde(default)]
-    pub is_jetstream_consumer: bool,
 }
 
 /// A consumer of a named cursor.
@@ -153,16 +150,11 @@ impl Cursors {
     ) -> Result<NamedCursorDetail, CursorError> {
         let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
         let consumers = self.consumers_of(cursor).await.map_err(|error| cursor.failed(error))?;
-        let is_jetstream_consumer = self.existing(cursor).await?.rules.leases.is_some();
         let shown = |view: ConsumerView| {
             let ConsumerView { name, pending, seen_ms, active_ms } = view;
             CursorConsumer { name, pending, seen_ms, active_ms }
         };
-        Ok(NamedCursorDetail {
-            cursor: report,
-            consumers: consumers.into_iter().map(shown).collect(),
-            is_jetstream_consumer,
-        })
+        Ok(NamedCursorDetail { cursor: report, consumers: consumers.into_iter().map(shown).collect() })
     }
 
     /// Up to `count` unread, pending and dead messages from the offset `from` on. It may return fewer than exist.
