@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
+use model::controller::topology::LogOperation;
 use node_core::access::{Caller, Delete};
 use node_core::cursors::{TrimRequest, TrimStrategy};
 use node_core::rooms::Rooms;
@@ -82,10 +83,11 @@ async fn read(deposed: Group, committed: u64) -> Option<String> {
 /// The node may ask the successor, which takes time.
 async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
     let stream = rooms.queues.streams().into_iter().find(|one| one.group() == group)?;
+    rooms.image().check_kind(stream.queue(), LogOperation::GovernTopic).ok()?;
     let stream = rooms.access.authorize(&Caller::owner(), Delete, stream).ok()?;
     let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };
 
     let began = Instant::now();
-    rooms.queues.cursors().trim(&stream, nothing).await.ok()?;
+    rooms.queues.cursors().erase_oldest(&stream, nothing).await.ok()?;
     began.elapsed().is_zero().then(|| format!("node {} trims group {group} without a majority", rooms.node_id()))
 }

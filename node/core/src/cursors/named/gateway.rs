@@ -228,8 +228,8 @@ impl Cursors {
         self.erase_oldest(stream, trim).await
     }
 
-    /// As [`Self::trim`], for a room that has judged the kind of the log.
-    pub(crate) async fn erase_oldest(
+    /// As [`Self::trim`], for a caller that has judged the kind of the log.
+    pub async fn erase_oldest(
         &self,
         stream: &Permit<Delete, StreamHandle>,
         trim: TrimRequest,
@@ -316,7 +316,8 @@ impl Cursors {
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
                         CallError::Refused(refusal) => {
-                            if refusal == StreamRefusal::Exists && matches!(request, Request::Stream(Call::Cursor(..))) {
+                            if refusal == StreamRefusal::Exists && matches!(request, Request::Stream(Call::Cursor(..)))
+                            {
                                 self.check_kind(stream, LogOperation::RedisUseConsumer)?;
                             }
                             return Err(refusal.into());
