@@ -39,6 +39,7 @@ fn an_operator_deletes_every_kind_and_is_told_which() {
     let errors = |line: &str| sh.out(&format!("flotilla {line} 2>&1 >/dev/null"));
     assert_eq!(errors("cursor rm KV_limits watch"), "watch is a JetStream consumer\n");
     assert_eq!(errors("cursor rm jobs crew"), "");
+    sh.refuses("flotilla queue trim KV_limits", "a bucket has no settled messages: set its limits with a client");
     assert!(errors("queue rm KV_limits").starts_with("KV_limits was a bucket\n"));
     assert!(errors("topic rm jobs").starts_with("jobs was a Redis stream\n"));
     sh.cluster.stop();

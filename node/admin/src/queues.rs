@@ -231,7 +231,7 @@ impl From<NotTrimmed> for Problem {
     fn from(error: NotTrimmed) -> Self {
         match error {
             NotTrimmed::Forbidden(forbidden) => forbidden.into(),
-            NotTrimmed::Shared(_) | NotTrimmed::Stream => Self::conflict(error.to_string()),
+            NotTrimmed::Shared(_) | NotTrimmed::Stream { .. } => Self::conflict(error.to_string()),
             NotTrimmed::GroupsUnknown | NotTrimmed::Leader(_) => Self::unavailable(error.to_string()),
         }
     }

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use model::config::{RECLAIM_HISTORY, RETENTION_KEYS};
 use model::controller::Image;
 use model::controller::internal::CONSUMER_OFFSETS;
-use model::controller::topology::Queue;
+use model::controller::topology::{LogKind, Queue};
 use model::partition::History;
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -46,14 +46,22 @@ pub struct Trimmed {
 pub enum NotTrimmed {
     #[error("others may still read the settled messages, since {0}: force the trim to delete them anyway")]
     Shared(&'static str),
-    #[error("a stream has no settled messages: bound it by a policy with max-age or max-length-bytes")]
-    Stream,
+    #[error("a {kind} has no settled messages: {}", how_to_bound(*kind))]
+    Stream { kind: LogKind },
     #[error("it is not known whether consumer groups read the queue's topic: try again, or force the trim")]
     GroupsUnknown,
     #[error(transparent)]
     Leader(#[from] AskError),
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
+}
+
+fn how_to_bound(kind: LogKind) -> &'static str {
+    if kind.has_subjects() {
+        "set its limits with a client of NATS"
+    } else {
+        "bound it by a policy for streams with max-age or max-length-bytes"
+    }
 }
 
 impl Queues {
@@ -77,7 +85,7 @@ impl Queues {
         force: bool,
     ) -> Result<Trimmed, NotTrimmed> {
         if queue.is_stream() {
-            return Err(NotTrimmed::Stream);
+            return Err(NotTrimmed::Stream { kind: queue.kind() });
         }
 
         if force {
