@@ -1,6 +1,7 @@
 //! What the commands say about the kinds of log that they reach.
 
 use harness::nats::Nats;
+use harness::program::Program;
 use harness::{Options, redis};
 use serde_json::json;
 
@@ -23,6 +24,17 @@ fn a_policy_names_what_it_reaches_and_what_it_spares() {
     for line in ["policy set cap . max-length-bytes=1MB --apply-to queues", "policy ls"] {
         sh.says(&format!("flotilla {line}"), "policy cap does not bound 1 Redis stream: jobs");
     }
+    sh.cluster.stop();
+}
+
+#[test]
+fn the_member_of_a_kafka_group_is_a_consumer_of_the_stream_that_it_reads() {
+    let sh = start();
+    let consumers = "flotilla queue describe jobs | grep '^consumers' | tr -s ' '";
+    sh.awaits(consumers, "consumers 0");
+    let member = Program::start(&mut sh.command("exec flotilla topic consume jobs -G readers"));
+    sh.awaits(consumers, "consumers 1");
+    drop(member);
     sh.cluster.stop();
 }
 

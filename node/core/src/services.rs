@@ -8,7 +8,9 @@ use model::{GroupId, NodeId};
 
 use crate::cluster::ClientScope;
 use crate::cluster::bootstrap::Bootstrap;
+use crate::cursors::digest;
 use crate::peer::clock::ClockReport;
+use crate::peer::cursors::ActiveConsumer;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
@@ -94,6 +96,14 @@ impl Services for NodeServices {
     }
 }
 
+fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
+    let mut active = rooms.queues.cursors().active_consumers_here(of);
+    for one in rooms.groups.active_members_here(of) {
+        active.push(ActiveConsumer { log: one.log, id: digest(&[one.group.as_bytes(), one.member.as_bytes()]) });
+    }
+    active
+}
+
 async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
     let Rooms { cluster, groups, queues, .. } = rooms;
     Ok(match question {
@@ -135,7 +145,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
 
         Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),
-        Question::ActiveConsumers(log) => Answered::ActiveConsumers(queues.cursors().active_consumers_here(log)),
+        Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(rooms, log)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
         Question::HotKey(queue) => Answered::HotKey(Report(queues.cursors().hot_key_here(queue).await?)),
         Question::ReachedBounds => {

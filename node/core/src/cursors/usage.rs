@@ -84,7 +84,7 @@ impl Cursors {
     }
 
     /// The log of each consumer that a queue's leader does not count: readers, blocked reads, consumers of groups that
-    /// hold messages, and cursors with leases. Of all logs, or only of that in group `of`.
+    /// hold messages, cursors with leases, and Kafka's members. Of all logs, or only of that in group `of`.
     pub(super) async fn other_consumers(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let (mut logs, active) = tokio::join!(self.readers(of), Box::pin(self.ask_all(ActiveConsumers { log: of })));
         let active: BTreeSet<ActiveConsumer> = active.into_iter().flatten().collect();

@@ -37,6 +37,13 @@ pub(super) struct Sample {
 /// A partition that is assigned or has a committed offset, and the member that owns it.
 type Row = (Spot, Option<String>);
 
+/// A member of a group to which the log of a queue or a stream is assigned.
+pub(crate) struct ActiveMember {
+    pub log: GroupId,
+    pub group: String,
+    pub member: String,
+}
+
 /// A group's report, and one row for each of its `partitions`.
 struct Report {
     group: ConsumerGroup,
@@ -133,14 +140,16 @@ impl Groups {
 
     fn reports_here(&self) -> Vec<Report> {
         let mut groups = Vec::new();
+        self.each_group_here(|id, group| groups.push(self.report(id, group)));
+        groups
+    }
+
+    fn each_group_here(&self, mut visit: impl FnMut(&str, &Group)) {
         // A leader without a majority knows only the last state, and another node may have taken over.
         let shards = self.router.locals().into_iter().filter(|local| local.shard().is_some());
         for local in shards.filter(|local| self.router.leads_on(local)) {
-            local
-                .raft()
-                .coordinator(|machine| groups.extend(machine.groups().map(|(id, group)| self.report(id, group))));
+            local.raft().coordinator(|machine| machine.groups().for_each(|(id, group)| visit(id, group)));
         }
-        groups
     }
 
     /// The report of one group coordinated here; empty if the group does not exist.
@@ -156,24 +165,47 @@ impl Groups {
     /// The group's partitions that are assigned or have a committed offset.
     fn rows(&self, group: &Group) -> Vec<Row> {
         let mut rows: BTreeMap<Spot, Option<String>> = group.offsets.keys().map(|spot| (*spot, None)).collect();
+        self.each_assigned(group, |spot, member| {
+            rows.insert(spot, Some(member.to_owned()));
+        });
+        rows.into_iter().collect()
+    }
+
+    /// Visits each assigned partition with the id of its member.
+    fn each_assigned(&self, group: &Group, mut visit: impl FnMut(Spot, &str)) {
         match &group.kind {
             Kind::Classic(classic) => {
                 let image = self.image();
                 for (id, member) in &classic.members {
                     for (topic, partitions) in subscription::partitions(member.assignment.clone().into()) {
                         let Some(topic) = image.topic(&topic).map(|topic| topic.id) else { continue };
-                        let spot = |partition| Spot { topic, partition: model::PartitionIndex(partition) };
-                        rows.extend(partitions.into_iter().map(|partition| (spot(partition), Some(id.clone()))));
+                        for partition in partitions {
+                            visit(Spot { topic, partition: model::PartitionIndex(partition) }, id);
+                        }
                     }
                 }
             }
             Kind::Consumer(consumer) => {
                 for (id, member) in &consumer.members {
-                    rows.extend(member.assigned.iter().map(|spot| (*spot, Some(id.clone()))));
+                    member.assigned.iter().for_each(|spot| visit(*spot, id));
                 }
             }
         }
-        rows.into_iter().collect()
+    }
+
+    /// The members of this node's groups that read a queue or a stream: any, or only that in group `of`.
+    pub(crate) fn active_members_here(&self, of: Option<GroupId>) -> Vec<ActiveMember> {
+        let image = self.image();
+        let mut active = Vec::new();
+        self.each_group_here(|id, group| {
+            self.each_assigned(group, |spot, member| {
+                let log = image.queue_of_topic(spot.topic).map(|queue| queue.partition_group);
+                if let Some(log) = log.filter(|log| of.is_none_or(|of| of == *log)) {
+                    active.push(ActiveMember { log, group: id.to_owned(), member: member.to_owned() });
+                }
+            });
+        });
+        active
     }
 
     fn wanted(&self, spot: Spot, offset: Option<i64>, row: (usize, usize)) -> Option<Wanted> {

@@ -93,7 +93,7 @@ pub enum Question {
     HotKey(GroupId),
     /// The queues and named cursors that the receiver leads, and whose work a bound stops.
     ReachedBounds,
-    /// The receiver's blocked reads, and the consumers of the named cursors that it leads: of all logs, or of one.
+    /// The receiver's blocked reads, and the consumers of its named cursors and Kafka groups: of all logs, or of one.
     ActiveConsumers(Option<GroupId>),
     /// The receiver's client connections, of all protocols.
     Clients,
