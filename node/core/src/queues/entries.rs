@@ -1,6 +1,7 @@
 //! Shows operators a Redis stream, a JetStream stream or a bucket as its own clients see it, for every tool.
 //! Invariants: what those clients have deleted is not shown; a page is bounded in entries, in bytes and in time.
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -256,22 +257,27 @@ impl Queues {
         Ok(offset < last)
     }
 
-    /// The entries at these offsets, by offset. One that is deleted is absent.
+    /// The entries at these offsets, by offset. One that is deleted is absent. It searches, since the charts count
+    /// every other read as consumed.
     pub async fn entries_at(
         &self,
         stream: &Permit<Read, StreamHandle>,
         mut offsets: Vec<i64>,
     ) -> Result<BTreeMap<i64, EntryReport>, CursorError> {
         offsets.sort_unstable();
+        let runs = offsets.chunk_by(|one, next| one + 1 == *next);
+        let mut wanted: Vec<Range<i64>> = runs.map(|run| run[0]..run[run.len() - 1] + 1).collect();
+
         let mut found = BTreeMap::new();
-        while !offsets.is_empty() {
-            let page = in_time(Box::pin(self.cursors().read_at(stream, &offsets))).await?;
+        while let Some(run) = wanted.pop() {
+            let span = ReadRange::tail(RangeBound::START, PEEK_MAX).within(&run);
+            let page = in_time(Box::pin(self.cursors().search_once(stream, span, subject::REST))).await?;
             for report in page.entries.iter().filter_map(|entry| EntryReport::of(stream.queue(), entry)) {
                 found.insert(report.offset, report);
             }
-            // A page covers at least the first offset.
-            let first = offsets[0];
-            offsets.retain(|offset| *offset > first && *offset >= page.rest.start);
+            if page.left > 0 {
+                wanted.push(page.rest);
+            }
         }
         Ok(found)
     }

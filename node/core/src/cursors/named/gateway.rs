@@ -171,15 +171,6 @@ impl Cursors {
         Ok(self.page(stream, Call::Search(span, pattern.to_owned())).await?.cut(usize::MAX, span.backwards))
     }
 
-    /// The records that exist at these ascending offsets, up to the start of the page's rest.
-    pub(crate) async fn read_at(
-        &self,
-        stream: &Permit<Read, StreamHandle>,
-        offsets: &[i64],
-    ) -> Result<Page, StreamError> {
-        self.page(stream, Call::Fetch(offsets.to_vec())).await
-    }
-
     /// One page of a span. It is empty only if the span has no record.
     pub async fn read(&self, stream: &Permit<Read, StreamHandle>, mut span: ReadRange) -> Result<Page, StreamError> {
         let count = span.count;
