@@ -245,6 +245,10 @@ impl Queues {
     ) -> Result<bool, StreamError> {
         let offset = entry.position.offset;
         let key = entry.subject(stream.name()).into_owned();
+        // Another door can write a key such as `*`, which a search would take for all keys.
+        if subject::has_wildcard(&key) {
+            return Ok(false);
+        }
         if let Some(last) = last_revisions.get(&key) {
             return Ok(offset < *last);
         }
