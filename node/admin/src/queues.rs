@@ -7,7 +7,6 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{Action, Caller, Permit, Read, Write};
-use node_core::cursors::StreamHandle;
 use node_core::queues::{
     ConsumeError, EntryPage, EntryQuery, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed,
 };
@@ -140,11 +139,7 @@ pub async fn entries(
     InQuery(which): InQuery<WhichEntries>,
 ) -> Result<Json<EntryPage>, Problem> {
     let queue = find(&rooms, which.vhost.as_deref(), &name)?;
-    let stream = match rooms.queues.readable_stream(&caller, &queue) {
-        Some(stream) => stream,
-        // Asking aloud words the refusal, and lists the right that is missing.
-        None => rooms.access.authorize(&caller, Read, StreamHandle::of_queue(queue))?,
-    };
+    let stream = rooms.queues.authorize_stream(&caller, &queue)?;
     let query = EntryQuery {
         from: which.from,
         newest_first: which.newest_first,

@@ -95,9 +95,11 @@ impl Access {
 
     /// Whether [`Self::authorize_quietly`] would give a permit.
     pub fn may(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
-        if self.switches().authorization != Authorization::Closed {
-            return true;
-        }
+        self.switches().authorization != Authorization::Closed || self.has_rights(caller, operation, guarded)
+    }
+
+    /// Whether a closed cluster would allow it.
+    pub(crate) fn has_rights(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
         let image = self.image();
         guarded
             .rights(operation, &image)

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
 use super::{PEEK_MAX, Queues};
-use crate::access::{Caller, Permit, Read};
+use crate::access::{Caller, Forbidden, Guarded, Permit, Read};
 use crate::base::message::view::brief_text;
 use crate::base::message::{REDIS_VALUE, RESERVED, envelope};
 use crate::config::units::show_duration;
@@ -162,13 +162,38 @@ impl EntryReport {
 }
 
 impl Queues {
-    /// For a caller whom some door lets read the stream: by a grant on the queue, or by an ACL on its name. A refusal
-    /// is neither listed nor logged.
+    /// Whether some door lets the caller read the stream: by a grant on the queue, or by an ACL on its name or topic.
+    fn may_read_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> bool {
+        let may_read = |guarded: &dyn Guarded| self.access().has_rights(caller, Operation::Read, guarded);
+        let image = self.image();
+        may_read(queue)
+            || may_read(&StreamHandle::of_queue(queue.clone()))
+            || image.topic_by_id(queue.topic).is_some_and(|topic| may_read(topic))
+    }
+
+    /// A permit to read the entries.
+    ///
+    /// # Errors
+    /// No door lets the caller read them. The ACL that is missing is listed, also in the mode `watch`.
+    pub fn authorize_stream(
+        &self,
+        caller: &Caller,
+        queue: &Arc<Queue>,
+    ) -> Result<Permit<Read, StreamHandle>, Forbidden> {
+        let stream = StreamHandle::of_queue(queue.clone());
+        if self.may_read_stream(caller, queue) {
+            return Ok(Permit::node(stream));
+        }
+        self.access().authorize(caller, Read, stream)
+    }
+
+    /// Like [`Self::authorize_stream`] for what a page shows unasked: a refusal is neither listed nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::of_queue(queue.clone());
-        let access = self.access();
-        let may_read = access.may(caller, Operation::Read, queue) || access.may(caller, Operation::Read, &stream);
-        may_read.then(|| Permit::node(stream))
+        if self.may_read_stream(caller, queue) {
+            return Some(Permit::node(stream));
+        }
+        self.access().authorize_quietly(caller, Read, stream)
     }
 
     /// One page of a stream or a bucket.
