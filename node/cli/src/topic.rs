@@ -272,7 +272,7 @@ async fn describe(client: &Client, format: Format, name: &str) -> anyhow::Result
     let mut partitions: Vec<Partition> = topic.partitions.iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.partition);
     let configs = client.topic_configs(name).await?;
-    let log_kind = client.kinds(&[name]).await?.get(name).map(|kind| kind.key());
+    let log_kind = client.kinds(&[name]).await.unwrap_or_default().get(name).map(|kind| kind.key());
     let description =
         Description { name: name.to_owned(), id: topic.topic_id.to_string(), log_kind, partitions, configs };
     print(format, &description, show)

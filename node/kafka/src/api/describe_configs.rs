@@ -1,9 +1,10 @@
 //! DescribeConfigs (32): every key with its value, source and type, so that read-modify-write of configs loses nothing.
 use model::config;
 use model::controller::image::Configs;
+use model::controller::security::Resource;
 use model::controller::topology::LogKind;
 use model::controller::{ConfigResource, Described, Image};
-use node_core::access::{Describe, DescribeConfigs};
+use node_core::access::DescribeConfigs;
 use wire::kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
@@ -48,8 +49,12 @@ fn kind(
     image: &Image,
     asked: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
-    let named = call.authorize(Describe, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner();
+    let named = resource(asked.resource_type, asked.resource_name.as_str())?;
     let ConfigResource::Topic(name) = named else { return Ok(Vec::new()) };
+    // A list asks for all topics, and the mode `watch` must not take each for a right that its user needs.
+    if !call.may_describe(Resource::topic(&name)) {
+        return Err(ErrorCode::TopicAuthorizationFailed.into());
+    }
     let topic = image.topic(&name).ok_or_else(|| unknown_topic(&name))?;
     Ok(vec![DescribeConfigsResourceResult {
         name: Str::from_static(LogKind::CONFIG),
