@@ -6,7 +6,7 @@ const { redis, nats, eventually, becomes, range } = require("./clients");
 // Markup that can be a word of a subject and the name of a Redis client, and markup that can name a NATS consumer.
 const MARKUP = `"'><img/class=injected/src=x>&lt;`;
 const OPEN_TAG = `"'<b&lt;`;
-const PAGES = `streams buckets queues queue?queue=orders queue?queue=SHOP queue?queue=KV_settings
+const PAGES = `streams buckets queues vhosts queue?queue=orders queue?queue=SHOP queue?queue=KV_settings
   queue?queue=KV_settings&filter=colour records?topic=orders record?topic=orders record?topic=orders&offset=1
   cursor?stream=orders&cursor=packers cursor?stream=SHOP&cursor=billing exchange?exchange=amq.nats
   delete-queue?queue=KV_settings search?find=s consumers connections`.split(/\s+/);
@@ -55,7 +55,7 @@ run({
     await becomes(async () => cells(await rows("Consumers"), 0, 3), [["billing", "3"]]);
     await click("shop.eu");
     await becomes(async () => cells(await rows("Messages"), 0, 1), [["3", "shop.eu"], ["1", "shop.eu"]]);
-    await open("exchange?exchange=amq.nats");
+    await open("exchange?exchange=amq.nats&q=shop.%3E");
     await sees("shop.>", card("Bindings"));
     assert.equal(await page.locator('main a:is([href^="unbind"], [href^="delete"])').count(), 0);
   },
@@ -67,7 +67,9 @@ run({
     for (const number of range(50)) await request(`$KV.settings.user.${number}`, "on");
     await request("$KV.settings.colour", "", "KV-Operation: DEL");
 
-    await open("buckets");
+    await open("queues");
+    await sees("No queues found");
+    await click("1 bucket");
     await click("KV_settings");
     await becomes(async () => cells(await rows("Keys"), 0, 1, 2)[0], ["colour", "52", "delete"]);
     await click("Older");

@@ -33,7 +33,7 @@ run({
     const paths = `topics topics?q=59 topic?topic=big queues queues?q=59 queue?queue=big exchanges exchanges?q=59 rafts
       exchange?exchange=amq.topic&page=999 rafts?only=unwell records?topic=big records?topic=big&value=x record?topic=big
       record?topic=big&view=Hex topics?sort=-Size queues?sort=-Ready rafts?sort=-Committed rafts?sort=-Raft%20group
-      node?node=1 connections channels policies vhosts configs`;
+      node?node=1 connections channels policies vhosts configs consumers streams search?find=59`;
     const slow = [];
     for (const path of ["", ...paths.split(/\s+/)]) {
       const times = [];

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use maud::{Markup, html};
 
 use super::failure::Result;
-use super::frame::Page;
+use super::frame::{Page, section_of};
 use super::request::Request;
 use super::settings::Offer;
 use super::widgets::{button, problem};
@@ -99,7 +99,12 @@ impl Action {
         if let Some(node) = request.query.get("node") {
             title += &format!(" · node {node}");
         }
-        Page { status, ..Page::still(self.section, &title, html! {}, body) }
+        Page { status, ..Page::still(self.section(request), &title, html! {}, body) }
+    }
+
+    /// The list that has what the action is about.
+    fn section(&self, request: &Request) -> &'static str {
+        request.queue().map_or(self.section, |queue| section_of(queue.kind()))
     }
 
     /// Calls the log that the action is about by its kind.
@@ -133,7 +138,7 @@ impl Action {
                     }
                 }
             }
-            p.controls { button.primary name="step" value="plan" { "Review" } (button(self.section, "Back")) }
+            p.controls { button.primary name="step" value="plan" { "Review" } (button(self.section(request), "Back")) }
         }
     }
 
@@ -145,7 +150,7 @@ impl Action {
             p.controls {
                 button class=(tone) name="step" value="do" { (self.title(request)) }
                 @if !self.fields.is_empty() { button name="step" value="form" { "Change" } }
-                (button(self.section, "Back"))
+                (button(self.section(request), "Back"))
             }
         }
     }

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{DOCTYPE, Markup, html};
-use model::controller::topology::LogKind;
+use model::controller::topology::{LogKind, Vhost};
 use node_core::cluster::ListenerKind;
 
 use super::assets;
@@ -70,6 +70,12 @@ pub fn section_of(kind: LogKind) -> &'static str {
         LogKind::RabbitStream | LogKind::RedisStream | LogKind::JetStream => "streams",
         LogKind::Bucket => "buckets",
     }
+}
+
+/// How many logs of a virtual host the pages `queues`, `streams` and `buckets` list.
+pub fn counts_by_section(vhost: &Vhost) -> [usize; 3] {
+    let listed_on = |page: &str| vhost.queues.values().filter(|queue| section_of(queue.kind()) == page).count();
+    ["queues", "streams", "buckets"].map(listed_on)
 }
 
 pub struct Page {

@@ -3,6 +3,7 @@
 use maud::html;
 use node_core::access::{Delete, Read};
 use node_core::cursors::CursorRedriven;
+use node_core::queues::EntryForm;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};
@@ -75,13 +76,15 @@ async fn seek(request: &Request) -> Result<Step> {
 }
 
 async fn delete(request: &Request) -> Result<Step> {
-    let was = request.rooms.queues.cursors().remove_cursor(&request.cursor(Delete)?, !request.is_confirmed()).await?;
+    let cursor = request.cursor(Delete)?;
+    let noun = EntryForm::of(cursor.stream.queue().kind()).map_or("cursor", EntryForm::cursor_noun);
+    let was = request.rooms.queues.cursors().remove_cursor(&cursor, !request.is_confirmed()).await?;
     if request.is_confirmed() {
-        return Ok(Step::Done(format!("Deleted cursor {} of {}.", was.name, was.stream), url("cursors", &[])));
+        return Ok(Step::Done(format!("Deleted {noun} {} of {}.", was.name, was.stream), url("consumers", &[])));
     }
 
     let figures = was.figures.unwrap_or_default();
     let pending = counted(figures.pending, "pending message");
     let letters = counted(figures.dead_waiting, "waiting dead letter");
-    Ok(Step::Warning(paragraph(format!("Deletes the cursor with {pending} and {letters}. Records stay."))))
+    Ok(Step::Warning(paragraph(format!("Deletes the {noun} with {pending} and {letters}. Records stay."))))
 }

@@ -90,7 +90,9 @@ async fn publish(request: &Request) -> Result<Step> {
     let Some(first) = routing.queues().next().cloned() else {
         return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));
     };
-    let queues = counted(routing.queues().count() as u64, "queue");
+    let is_alike = routing.queues().all(|queue| queue.kind() == first.kind());
+    let noun = if is_alike { first.kind().to_string() } else { "destination".to_owned() };
+    let queues = counted(routing.queues().count() as u64, &noun);
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p { "Puts this message into " (queues) ":" }

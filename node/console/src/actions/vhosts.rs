@@ -10,6 +10,7 @@ use super::Field::{Choice, Keys, Line};
 use super::topology::{NAME, VHOST, arguments, understood};
 use super::{Action, Step, paragraph};
 use crate::failure::{Failure, Result};
+use crate::frame::counts_by_section;
 use crate::request::Request;
 use crate::settings;
 use crate::text::{counted, url};
@@ -74,12 +75,13 @@ async fn create_vhost(request: &Request) -> Result<Step> {
 async fn delete_vhost(request: &Request) -> Result<Step> {
     request.operating()?;
     let name = request.required("vhost")?;
-    let found = request.rooms.queues.vhost_reports().into_iter().find(|vhost| vhost.name == name);
+    let found = request.rooms.image().topology.vhost(name).cloned();
     let vhost = found.ok_or_else(|| Failure::missing("virtual host", name))?;
     if !request.is_confirmed() {
-        let queues = counted(vhost.queues as u64, "queue");
-        let exchanges = counted(vhost.exchanges as u64, "exchange");
-        let message = format!("Deletes {queues} with all messages, {exchanges} and the policies, for good.");
+        let [queues, streams, buckets] = counts_by_section(&vhost).map(|number| number as u64);
+        let logs = [counted(queues, "queue"), counted(streams, "stream"), counted(buckets, "bucket")].join(", ");
+        let exchanges = counted(vhost.exchanges.len() as u64, "exchange");
+        let message = format!("Deletes {logs}, {exchanges} and the policies, with all messages and for good.");
         return Ok(Step::Warning(paragraph(message + " The connections to this virtual host are closed.")));
     }
     request.rooms.queues.drop_vhost(&request.caller, name).await?;
@@ -109,7 +111,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
                 @else { "names that match " code { (wanted.pattern) } "." }
             }
             (understood(&wanted.definition, &notes))
-            p { "Queues follow it at once. A length limit or an expiry can delete messages, for good." }
+            p { "Queues and streams follow it at once. A length limit or an expiry can delete messages, for good." }
         }));
     }
     request.rooms.queues.set_policy(&request.caller, wanted).await?;

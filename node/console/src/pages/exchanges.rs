@@ -74,10 +74,15 @@ pub fn one(request: &Request) -> Result<Page> {
 /// One page of the bindings whose source, key or destination matches the filter.
 fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
     let matches = request.filter();
+    let image = request.rooms.image();
     let mut all = Vec::new();
     for (vhost, exchange) in exchanges {
         let is_source = matches(&exchange.name);
-        let is_wanted = |binding: &&Binding| is_source || matches(&binding.key) || matches(binding.destination.name());
+        let is_wanted = |binding: &&Binding| {
+            is_source
+                || matches(image.subject_of(vhost, binding).unwrap_or(&binding.key))
+                || matches(binding.destination.name())
+        };
         all.extend(exchange.bindings.bindings().filter(is_wanted).map(|binding| (*vhost, binding)));
     }
     let (shown, pager) = paged(request, "page", all.len());

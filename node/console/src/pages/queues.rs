@@ -14,7 +14,7 @@ use node_core::queues::{
 };
 
 use crate::failure::Result;
-use crate::frame::Page;
+use crate::frame::{Page, section_of};
 use crate::listing::{Key, Listing};
 use crate::pictures::{STATES, bindings, history, strip};
 use crate::records::{death, nullable};
@@ -36,6 +36,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let queues = queues.filter(|it| (matches(&it.name) || matches(&it.vhost)) && request.shows_vhost(&it.vhost));
+    let (others, queues): (Vec<_>, Vec<_>) = queues.partition(|queue| queue.is_stream());
 
     let heads = ["Queue", "#Ready", "#Unacknowledged", "#Delayed", "#Dead", "#Consumers", "#In/s", "#Out/s"];
     let mut listing = Listing::new(request, "page", heads);
@@ -55,7 +56,6 @@ pub async fn list(request: &Request) -> Result<Page> {
             tr {
                 td {
                     (queue_link(queue))
-                    @if queue.is_stream() { " " (badge("plain", &queue.kind().to_string())) }
                     @if stats(queue).is_none() { " " (badge("bad", "the leader does not answer")) }
                 }
                 @for (label, number) in counts(stats(queue)) {
@@ -71,9 +71,21 @@ pub async fn list(request: &Request) -> Result<Page> {
     let body = html! {
         (narrowed(request, "in", "Only the virtual host"))
         div.card { (listing.table("No queues found.", rows)) }
+        (elsewhere(request, &others))
     };
     let create = button(&url("create-queue", &[("vhost", request.text("in"))]), "Create queue");
     Ok(Page::live("queues", "Queues", html! { (filter(request)) (create) }, body))
+}
+
+/// Leads to the streams and buckets that the same filter finds, which AMQP's clients know as queues.
+fn elsewhere(request: &Request, others: &[&Arc<Queue>]) -> Markup {
+    html! {
+        @for (page, noun) in [("streams", "stream"), ("buckets", "bucket")] {
+            @let number = others.iter().filter(|it| section_of(it.kind()) == page).count() as u64;
+            @let address = url(page, &[("in", request.text("in")), ("q", request.text("q"))]);
+            @if number > 0 { p.note { "See also " a href=(address) { (counted(number, noun)) } "." } }
+        }
+    }
 }
 
 pub async fn one(request: &Request) -> Result<Page> {

@@ -30,6 +30,7 @@ pub async fn list(request: &Request, page: &'static str, title: &str) -> Result<
     let matches = request.filter();
     let all = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let all = all.filter(|it| section_of(it.kind()) == page && (matches(&it.name) || matches(&it.vhost)));
+    let all = all.filter(|it| request.shows_vhost(&it.vhost));
 
     let mut listing = Listing::new(request, "page", ["Name", "Kind", "#Retained", "#Consumers", "#In/s"]);
     let shown = listing.page(all, |queue| {
@@ -55,7 +56,10 @@ pub async fn list(request: &Request, page: &'static str, title: &str) -> Result<
             }
         }
     };
-    let body = html! { div.card { (listing.table(&format!("No {page} found."), rows)) } };
+    let body = html! {
+        (narrowed(request, "in", "Only the virtual host"))
+        div.card { (listing.table(&format!("No {page} found."), rows)) }
+    };
     Ok(Page::live(page, title, filter(request), body))
 }
 

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
-use crate::frame::Page;
+use crate::frame::{Page, counts_by_section};
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::settings::{self, argument};
@@ -15,19 +15,23 @@ pub fn list(request: &Request) -> Page {
     let image = request.rooms.image();
     let matches = request.filter();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| matches(name));
-    let vhosts = vhosts.map(|(name, it)| (&**name, it, [it.queues.len(), it.exchanges.len(), it.policies.len()]));
+    let vhosts = vhosts.map(|(name, it)| {
+        let [queues, streams, buckets] = counts_by_section(it);
+        (&**name, it, [queues, streams, buckets, it.exchanges.len(), it.policies.len()])
+    });
 
-    let heads = ["Virtual host", "#Queues", "#Exchanges", "#Policies", "=Description", ""];
+    let heads = ["Virtual host", "#Queues", "#Streams", "#Buckets", "#Exchanges", "#Policies", "=Description", ""];
     let mut listing = Listing::new(request, "page", heads);
     let vhosts = listing.page(vhosts, |(name, _, counts)| {
-        let [queues, exchanges, policies] = counts.map(Key::number);
-        [Key::text(name), queues, exchanges, policies, Key::Unknown, Key::Unknown]
+        let [queues, streams, buckets, exchanges, policies] = counts.map(Key::number);
+        [Key::text(name), queues, streams, buckets, exchanges, policies, Key::Unknown, Key::Unknown]
     });
+    let pages = ["queues", "streams", "buckets", "exchanges", "policies"];
     let rows = html! {
         @for (name, vhost, counts) in vhosts {
             tr {
                 td.name { (name) }
-                @for (page, number) in ["queues", "exchanges", "policies"].into_iter().zip(counts) {
+                @for (page, number) in pages.into_iter().zip(counts) {
                     td.number { a href=(url(page, &[("in", name)])) { (count(number)) } }
                 }
                 td { (vhost.metadata.description) }
