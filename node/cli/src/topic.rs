@@ -163,12 +163,17 @@ fn done(format: Format, what: &str, name: &str) -> anyhow::Result<()> {
     print(format, &serde_json::json!({ "topic": name, "result": what }), |_| format!("{what} {name}\n"))
 }
 
+/// The kind of log that a topic holds, if that is known and more than a topic.
+async fn own_kind(client: &Client, name: &str) -> Option<LogKind> {
+    client.kinds(&[name]).await.unwrap_or_default().remove(name).filter(|kind| *kind != LogKind::Topic)
+}
+
 async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<()> {
     let offsets = timeout(COUNT_WITHIN, count_offsets(client, name)).await;
-    let kind = client.kinds(&[name]).await.unwrap_or_default().remove(name);
+    let kind = own_kind(client, name).await;
     client.delete_topic(name).await?;
     done(format, "removed", name)?;
-    super::queue::note_kind(name, kind.filter(|kind| *kind != LogKind::Topic));
+    super::queue::note_kind(name, kind);
 
     match offsets {
         Ok(Ok(0)) => note("dropped 0 records"),
@@ -323,6 +328,9 @@ async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result
     );
     if !changes.is_empty() {
         client.alter_topic(name, &changes).await?;
+        if let Some(kind) = own_kind(client, name).await {
+            note(format!("{name} is a {kind}"));
+        }
     }
     if let Some(count) = partitions {
         client.grow_topic(name, count).await?;
