@@ -17,7 +17,7 @@ pub use field::ShortStr;
 pub use frame::{Frame, Kind};
 pub use method::Method;
 pub use reply_code::ReplyCode;
-pub use table::{Array, Decimal, Table, TableBuilder, Value};
+pub use table::{Array, Decimal, Entries, Table, TableBuilder, Value};
 
 #[cfg(test)]
 mod tests;

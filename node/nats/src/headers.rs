@@ -1,5 +1,5 @@
 //! The headers with which a stored record reaches a NATS client.
-//! Invariant: no header arrives changed; what the subject and the block cannot carry arrives in the envelope.
+//! Invariant: what the subject and the block cannot carry unchanged arrives in the envelope.
 use std::cell::LazyCell;
 use std::mem::take;
 
@@ -25,8 +25,8 @@ pub fn headers_of(entry: &StreamEntry, subject: &str, own: &[&str]) -> Headers {
     let mut block = Headers::default();
     let is_whole = envelope::show_headers(record, |header| {
         let name = &header.key[..];
-        let Some(value) = header.value.as_deref() else { return false };
-        if name == REDIS_VALUE && take(&mut may_name_value) {
+        let value = header.value.as_deref().unwrap_or_default();
+        if name == REDIS_VALUE && header.value.is_some() && take(&mut may_name_value) {
             return true;
         }
 
@@ -36,8 +36,10 @@ pub fn headers_of(entry: &StreamEntry, subject: &str, own: &[&str]) -> Headers {
             return false;
         }
         block = take(&mut block).with(name, value);
-        // Many clients decode a value as text.
-        str::from_utf8(value).is_ok() || *is_native
+        // Many clients decode a value as text, and drop the blanks around it.
+        let is_blank = |end: Option<&u8>| matches!(end, Some(b' ' | b'\t'..=b'\r'));
+        let is_padded = is_blank(value.first()) || is_blank(value.last());
+        header.value.is_some() && !is_padded && (str::from_utf8(value).is_ok() || *is_native)
     });
     if is_whole && is_key_shown(record, subject) { block } else { block.with(ENVELOPE, envelope::text(record)) }
 }

@@ -305,13 +305,23 @@ def opened(got):
     return None
 
 
+def entries_of(properties):
+    """With repeated names, which pika would drop."""
+    pika.BasicProperties().decode(properties)
+    place, end = 6, (6 + int.from_bytes(properties[2:6], "big") if properties[0] else 0)
+    while place < end:
+        name, place = pika.data.decode_short_string(properties, place)
+        value, place = pika.data.decode_value(properties, place)
+        yield as_bytes(name), as_bytes(value)
+
+
 def application_headers(headers):
     """With the headers that lie in AMQP's properties, in place of those."""
     for place, (name, value) in enumerate(headers):
         # The flags of headers and a timestamp.
         if name == PROPERTIES and isinstance(value, bytes) and re.match(rb"[\0\x20][\0\x40]", value):
             with suppress(Exception):
-                inner = table_of(pika.BasicProperties().decode(value))
+                inner = list(entries_of(value))
                 rest = headers[:place] + headers[place + 1 :]
                 return rest + application_headers([pair for pair in inner if pair not in rest])
     return headers
@@ -336,7 +346,7 @@ def loss(sent, got):
             wanted.remove((b"redis.value", field))
     if got.door == "redis":
         body = (b"value" if field is None else field, sent.body)
-        is_there = not sent.body or (body in shown if field is not None else dict(shown).get(b"value") == sent.body)
+        is_there = not sent.body or body in shown
         got = replace(got, body=sent.body if is_there else None, key=sent.key if (b"key", sent.key) in shown else None)
     if has_envelope:
         got = opened(got)

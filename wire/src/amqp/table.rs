@@ -139,8 +139,7 @@ fn put(to: &mut Writer<'_>, tag: u8, value: &impl Argument) {
 impl Table {
     /// The entries in order, including duplicates.
     pub fn iter(&self) -> impl Iterator<Item = (ShortStr, Value)> + use<> {
-        let mut reader = Reader::new(self.0.clone());
-        std::iter::from_fn(move || entry(&mut reader).ok())
+        self.clone().into_iter()
     }
 
     /// The first value of this name.
@@ -167,6 +166,26 @@ impl Table {
     pub fn from_bytes(bytes: Bytes) -> Result<Self> {
         check(&bytes, true, 1)?;
         Ok(Self(bytes))
+    }
+}
+
+/// The entries of a table in order, including duplicates.
+pub struct Entries(Reader);
+
+impl Iterator for Entries {
+    type Item = (ShortStr, Value);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        entry(&mut self.0).ok()
+    }
+}
+
+impl IntoIterator for Table {
+    type Item = (ShortStr, Value);
+    type IntoIter = Entries;
+
+    fn into_iter(self) -> Entries {
+        Entries(Reader::new(self.0))
     }
 }
 

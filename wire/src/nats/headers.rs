@@ -32,12 +32,10 @@ impl Headers {
         block
     }
 
-    /// Whether a line carries this header unchanged. Clients drop the blanks around a value.
+    /// Whether a line can hold this header.
     #[must_use]
     pub fn can_carry(name: &[u8], value: &[u8]) -> bool {
-        let is_blank = |end: Option<&u8>| matches!(end, Some(b' ' | b'\t'..=b'\r'));
-        let is_padded = is_blank(value.first()) || is_blank(value.last());
-        is_name(name) && !is_padded && !value.contains(&b'\r') && !value.contains(&b'\n')
+        is_name(name) && !value.contains(&b'\r') && !value.contains(&b'\n')
     }
 
     /// Adds a header, unless no line can have its name. Line breaks in the value become blanks.

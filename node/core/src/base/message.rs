@@ -18,7 +18,7 @@ use wire::kafka::batch::{Batch, BatchBuilder, BatchError, BatchHeader, Header, H
 
 pub use deaths::Death;
 pub use headers::tabulate;
-use headers::{AmqpHeaders, as_headers};
+use headers::{AmqpHeaders, Role, as_headers};
 
 /// Record header: the exchange that a message was published to.
 pub const EXCHANGE: &[u8] = b"amqp.exchange";
@@ -66,7 +66,7 @@ impl Content {
     /// # Errors
     /// [`BatchError::TooLarge`].
     pub fn to_batch(&self, timestamp_ms: i64) -> Result<Bytes, BatchError> {
-        let application: Vec<_> = self.other_headers.clone().chain(as_headers(&self.properties).flatten()).collect();
+        let application: Vec<_> = self.other_headers.clone().chain(as_headers(&self.properties)).collect();
         let mut headers: Vec<(&[u8], Option<&[u8]>)> = vec![
             (EXCHANGE, Some(&self.exchange)),
             (ROUTING_KEY, Some(&self.routing_key)),
@@ -88,12 +88,27 @@ impl Content {
     }
 
     pub fn from_record(record: Record, queue: &str) -> Self {
-        let (amqp, extra) = AmqpHeaders::of(&record);
+        Self::with_origin(record, queue).0
+    }
+
+    /// Also returns whether the message is as an AMQP client has published it.
+    fn with_origin(record: Record, queue: &str) -> (Self, bool) {
+        let mut amqp = AmqpHeaders::default();
+        let extra = record.headers.clone().filter(|header| amqp.read(header) == Role::Extra).count();
+        let is_published = amqp.properties.is_some() && extra == 0 && record.key.is_none() && !amqp.has_died;
+
+        // A subject is the routing key too, and `x-death` has it once that is replaced.
+        let is_key_shown = record.key.as_ref().is_none_or(|key| {
+            let is_routing_key = amqp.routing_key.as_ref().is_some_and(|shown| shown.as_bytes() == key);
+            is_routing_key || (amqp.has_died && key.len() <= u8::MAX.into())
+        });
+        let key = if is_key_shown { None } else { key_header(&record) };
         let (properties, other_headers) = match amqp.properties {
-            Some(properties) => amqp_properties(properties, extra, &record, amqp.routing_key.as_ref()),
+            Some(stored) if extra == 0 && key.is_none() => (stored, Headers::default()),
+            Some(stored) => widened(&stored, &record, key),
             None => foreign_properties(&record),
         };
-        Self {
+        let content = Self {
             blind_keys: amqp.blind_keys,
             exchange: amqp.exchange.unwrap_or_default(),
             routing_key: amqp.routing_key.unwrap_or_else(|| ShortStr::shortened(queue)),
@@ -102,7 +117,8 @@ impl Content {
             other_headers,
             key: record.key,
             body: record.value.unwrap_or_default(),
-        }
+        };
+        (content, is_published)
     }
 
     /// The keys that it is routed by: its own, and those of the headers CC and BCC.
@@ -181,24 +197,11 @@ fn foreign_properties(record: &Record) -> (RawProperties, Headers) {
     (Properties { headers, timestamp, ..Properties::default() }.to_raw(), others)
 }
 
-/// Adds to a record's properties what a writer has put beside them: the `extra` headers, and a key. Also returns the
-/// headers that they cannot hold.
-fn amqp_properties(
-    stored: RawProperties,
-    extra: Headers,
-    record: &Record,
-    routing_key: Option<&ShortStr>,
-) -> (RawProperties, Headers) {
-    // A subject is the routing key too, and `x-death` has it once that is replaced.
-    let has_died = || stored.read().headers.is_some_and(|headers| headers.get("x-death").is_some());
-    let is_shown = |key: &Bytes| {
-        routing_key.is_some_and(|shown| shown.as_bytes() == key) || (key.len() <= u8::MAX.into() && has_died())
-    };
-    let key = if record.key.as_ref().is_none_or(is_shown) { None } else { key_header(record) };
-    if extra.is_empty() && key.is_none() {
-        return (stored, extra);
-    }
-
+/// Adds to a record's properties what a writer has put beside them: headers, and a `key`. Also returns the headers that
+/// they cannot hold.
+fn widened(stored: &RawProperties, record: &Record, key: Option<Header>) -> (RawProperties, Headers) {
+    let mut amqp = AmqpHeaders::default();
+    let extra = record.headers.clone().filter(|header| amqp.read(header) == Role::Extra);
     let mut properties = stored.read();
     let (headers, others) = tabulate(&properties.headers.unwrap_or_default(), extra.chain(key), text_or_bytes);
     properties.headers = headers;

@@ -292,13 +292,11 @@ impl SubjectSession {
         if queues.is_empty() {
             return None;
         }
-        let fields: Vec<_> = nats::fields(message.headers)
-            .map(|(name, value)| Header {
-                key: Bytes::copy_from_slice(name),
-                value: Some(Bytes::copy_from_slice(value)),
-            })
-            .collect();
-        let (headers, other_headers) = tabulate(&Table::default(), fields.iter().cloned(), Value::Str);
+        let fields = nats::fields(message.headers).map(|(name, value)| Header {
+            key: Bytes::copy_from_slice(name),
+            value: Some(Bytes::copy_from_slice(value)),
+        });
+        let (headers, other_headers) = tabulate(&Table::default(), fields, Value::Str);
         let content = Content {
             exchange: ShortStr::shortened(SUBJECTS_EXCHANGE),
             routing_key: ShortStr::shortened(message.subject),

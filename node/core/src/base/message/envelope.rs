@@ -8,7 +8,7 @@ use wire::amqp::{Properties, RawProperties, Table, TableBuilder, Value, frame};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, Header, Record};
 
-use super::headers::{AmqpHeaders, as_headers};
+use super::headers::{AmqpHeaders, Role, repeats_name};
 use super::{BATCH_BYTES_MAX, BLIND_KEY, Content, ENVELOPE, PROPERTIES, REDIS_VALUE, is_marked};
 
 /// The value of the header `ENVELOPE` if the envelope is the first line of the body.
@@ -24,7 +24,7 @@ pub fn text(record: &Record) -> String {
     put(&mut text, record.key.as_deref());
     text.push_str(r#","headers":["#);
 
-    let is_amqp = properties_of(record).is_some();
+    let is_amqp = record.value.is_some() && record.headers.clone().any(|header| header.key == PROPERTIES);
     for (place, header) in record.headers.clone().filter(|header| !is_amqp || header.key != BLIND_KEY).enumerate() {
         text.push_str(if place == 0 { "[" } else { ",[" });
         put(&mut text, Some(&header.key[..]));
@@ -42,33 +42,25 @@ fn put(text: &mut String, bytes: Option<&[u8]>) {
     text.push('"');
 }
 
-/// The properties of a record that is an AMQP message. Without a value, a record is an entry of Redis or a tombstone.
-fn properties_of(record: &Record) -> Option<RawProperties> {
-    record.value.as_ref()?;
-    let mut named = record.headers.clone().filter(|header| header.key == PROPERTIES);
-    named.find_map(|header| RawProperties::from_bytes(header.value?).ok())
-}
-
 /// Calls `show` with each of the application's headers, for a reader that is not AMQP's. `show` returns whether the
 /// header arrives whole. Returns whether all do; otherwise the reader needs the envelope.
 pub fn show_headers(record: &Record, mut show: impl FnMut(&Header) -> bool) -> bool {
-    let mut entries = properties_of(record).map(|properties| as_headers(&properties).peekable());
     let mut amqp = AmqpHeaders::default();
+    let mut has_facts = false;
     let mut is_whole = true;
     for header in record.headers.clone() {
-        if let Some(entries) = &mut entries {
-            if amqp.take(&header) {
-                continue;
-            }
-            entries.next_if(|entry| entry.as_ref() == Some(&header));
+        // Without a value, a record is an entry of Redis or a tombstone.
+        if record.value.is_some() && amqp.read(&header) == Role::Fact {
+            has_facts = true;
+        } else {
+            is_whole &= show(&header);
         }
-        is_whole &= show(&header);
     }
-    is_whole && entries.is_none_or(|mut unshown| unshown.next().is_none())
+    is_whole && amqp.is_table_shown().unwrap_or(!has_facts)
 }
 
 /// Calls `field` with each name and value of a record's entry. A record of another protocol begins with the fields
-/// `value` and `key`, and ends with its envelope if a header can be no field.
+/// `value` and `key`, and ends with its envelope if a header does not arrive whole.
 pub fn for_redis(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
     let Record { key, value, headers, .. } = record;
     let mut is_value_ahead =
@@ -84,11 +76,11 @@ pub fn for_redis(record: &Record, mut field: impl FnMut(&[u8], &[u8])) {
         field(b"key", key);
     }
     let is_whole = show_headers(record, |header| {
-        let Some(text) = header.value.as_deref() else { return false };
+        let Some(text) = header.value.as_deref() else {
+            field(&header.key, b"");
+            return false;
+        };
         match &header.key[..] {
-            // Most clients read an entry into a map, where these would replace the record's value and key.
-            b"value" if is_value_first && !body.is_empty() => return false,
-            b"key" if key.is_some() => return false,
             ENVELOPE if is_value_first || key.is_some() => return false,
             REDIS_VALUE if is_value_ahead => {
                 is_value_ahead = false;
@@ -138,9 +130,10 @@ pub fn for_amqp(record: &Record, queue: &str, own: Option<(&str, i64)>, frame_by
         None => properties,
     };
 
-    let mut content = Content::from_record(record.clone(), queue);
+    let (mut content, is_published) = Content::with_origin(record.clone(), queue);
     content.properties = with_own(content.properties);
-    if content.other_headers.is_empty() && fits(&content.properties) {
+    let is_whole = content.other_headers.is_empty() && (is_published || !repeats_name(&content.properties));
+    if is_whole && fits(&content.properties) {
         return content;
     }
 
@@ -196,7 +189,19 @@ mod tests {
         let content = for_amqp(&record, "q", None, frame::FRAME_MIN_BYTES);
         let table = content.properties.read().headers.expect("headers");
         assert_eq!(table.get("flotilla.envelope"), Some(Value::text(&text(&record))));
-        assert_eq!((table.get("a"), &content.body[..]), (Some(Value::Void), &b"body"[..]));
+        let values: Vec<_> = table.iter().filter(|(name, _)| **name == *b"a").map(|(_, value)| value).collect();
+        assert_eq!((values, &content.body[..]), (vec![Value::text("\r\n"), Value::Void], &b"body"[..]));
+    }
+
+    #[test]
+    fn an_entry_keeps_every_header_as_a_field() {
+        let names = |record: Record| {
+            let mut names = Vec::new();
+            for_redis(&record, |name, _| names.push(name.escape_ascii().to_string()));
+            names.join(" ")
+        };
+        assert_eq!(names(record_with(&[("value", Some("1")), ("key", Some("2"))])), "value key value key");
+        assert_eq!(names(record_with(&[("eta", None)])), "value key eta flotilla.envelope");
     }
 
     #[test]

@@ -97,7 +97,7 @@ fn copies_keep_every_header_of_a_record_and_do_not_grow() {
     for given in [&headers[..], &headers[1..]] {
         let first = copy(record_with(given));
         let kept: Headers = first.headers.clone().filter(|header| !header.key.starts_with(RESERVED)).collect();
-        assert_eq!(kept, record_with(&[headers[1], headers[2], headers[3], ("kafka.key", Some("key"))]).headers);
+        assert_eq!(kept, record_with(&[headers[2], headers[1], headers[3], ("kafka.key", Some("key"))]).headers);
         assert_eq!(copy(first.clone()), first);
     }
 }
