@@ -17,7 +17,7 @@ pub fn headers_of(entry: &StreamEntry, subject: &str, own: &[&str]) -> Headers {
     let record = &entry.record;
     // What a NATS client has published arrives as it would from nats-server.
     let is_native = LazyCell::new(|| {
-        let is_amqp = record.headers.clone().any(|header| header.key == PROPERTIES);
+        let is_amqp = record.headers.names().any(|name| name == PROPERTIES);
         record.key.is_some() && is_marked(&entry.batch) && !is_amqp
     });
     let mut may_name_value = record.key.is_none() && record.value.is_some();

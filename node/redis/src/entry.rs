@@ -32,16 +32,21 @@ pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
 
 /// Writes the id and the fields.
 pub fn put(out: &mut Vec<u8>, entry: &StreamEntry) {
-    let mut count = 0;
-    envelope::for_redis(&entry.record, |_, _| count += 2);
-
     put_array(out, 2);
     put_bulk(out, entry.position.id.to_string().as_bytes());
-    put_array(out, count);
+
+    let start = out.len();
+    let mut count = 0;
     envelope::for_redis(&entry.record, |name, value| {
         put_bulk(out, name);
         put_bulk(out, value);
+        count += 2;
     });
+
+    // The count precedes the fields.
+    let fields_bytes = out.len() - start;
+    put_array(out, count);
+    out[start..].rotate_left(fields_bytes);
 }
 
 pub fn reply(entry: &StreamEntry) -> Reply {

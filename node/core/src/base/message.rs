@@ -143,9 +143,11 @@ pub fn marked(batch: BatchBuilder) -> BatchBuilder {
     batch.producer(-1, high.cast_signed(), low.cast_signed())
 }
 
-/// Whether a batch is [`marked`]: a node has built it, not a Kafka client.
+/// Whether a batch is [`marked`]: a node has built it, not a Kafka client. Some clients leave both numbers at zero.
 pub fn is_marked(batch: &[u8]) -> bool {
-    BatchHeader::parse(batch).is_ok_and(|header| header.producer_id == NO_PRODUCER && header.producer_epoch >= 0)
+    BatchHeader::parse(batch).is_ok_and(|header| {
+        header.producer_id == NO_PRODUCER && (header.producer_epoch > 0 || header.base_sequence > 0)
+    })
 }
 
 /// The routing keys that the header CC or BCC lists.

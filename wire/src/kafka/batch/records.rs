@@ -53,6 +53,12 @@ impl Headers {
     pub const fn bytes(&self) -> usize {
         self.rest.len()
     }
+
+    /// The names of the headers left. Cheaper than the headers, which each count as owners of the batch.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.rest[..];
+        std::iter::from_fn(move || skip_header(&mut rest))
+    }
 }
 
 impl Iterator for Headers {
@@ -144,9 +150,21 @@ impl Iterator for Records {
 /// Validates the headers, which must fill the rest of the record exactly.
 fn take_headers(bytes: &mut Bytes) -> Option<Headers> {
     let left = take_varint(bytes).filter(|count| *count >= 0)?;
-    let mut walk = bytes.clone();
-    (0..left).try_for_each(|_| take_header(&mut walk).map(|_| ()))?;
-    walk.is_empty().then(|| Headers { rest: std::mem::take(bytes), left })
+    let mut walk = &bytes[..];
+    (0..left).try_for_each(|_| skip_header(&mut walk).map(|_| ()))?;
+    let is_filled = walk.is_empty();
+    is_filled.then(|| Headers { rest: std::mem::take(bytes), left })
+}
+
+/// Returns the header's name.
+fn skip_header<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(take_varint(rest)?).ok()?;
+    let name = rest.split_off(..length)?;
+    let length = take_varint(rest)?;
+    if length != -1 {
+        *rest = rest.get(usize::try_from(length).ok()?..)?;
+    }
+    Some(name)
 }
 
 fn take_header(bytes: &mut Bytes) -> Option<Header> {
@@ -166,11 +184,11 @@ fn take_nullable(bytes: &mut Bytes) -> Option<Option<Bytes>> {
     }
 }
 
-fn take_varint(bytes: &mut Bytes) -> Option<i32> {
+fn take_varint(bytes: &mut impl Buf) -> Option<i32> {
     i32::try_from(take_varlong(bytes)?).ok()
 }
 
-fn take_varlong(bytes: &mut Bytes) -> Option<i64> {
+fn take_varlong(bytes: &mut impl Buf) -> Option<i64> {
     let mut value = 0u64;
     for shift in (0..70).step_by(7) {
         let byte = bytes.has_remaining().then(|| bytes.get_u8())?;

@@ -24,7 +24,7 @@ pub fn text(record: &Record) -> String {
     put(&mut text, record.key.as_deref());
     text.push_str(r#","headers":["#);
 
-    let is_amqp = record.value.is_some() && record.headers.clone().any(|header| header.key == PROPERTIES);
+    let is_amqp = record.value.is_some() && record.headers.names().any(|name| name == PROPERTIES);
     for (place, header) in record.headers.clone().filter(|header| !is_amqp || header.key != BLIND_KEY).enumerate() {
         text.push_str(if place == 0 { "[" } else { ",[" });
         put(&mut text, Some(&header.key[..]));
@@ -106,13 +106,13 @@ pub fn for_kafka(stored: &Bytes) -> Option<Bytes> {
         return None;
     }
     let record = batch.records(BATCH_BYTES_MAX).ok()?.next()?.ok()?;
-    let is_text = |header: &Header| str::from_utf8(&header.key).is_ok();
-    if record.headers.clone().all(|header| is_text(&header)) {
+    let is_text = |name: &[u8]| str::from_utf8(name).is_ok();
+    if record.headers.names().all(is_text) {
         return None;
     }
 
     let envelope = text(&record);
-    let kept: Vec<_> = record.headers.clone().filter(|header| is_text(header) && header.key != ENVELOPE).collect();
+    let kept: Vec<_> = record.headers.clone().filter(|header| is_text(&header.key) && header.key != ENVELOPE).collect();
     let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
     headers.push((ENVELOPE, Some(envelope.as_bytes())));
     let mut served = BatchBuilder::new(Compression::None);
