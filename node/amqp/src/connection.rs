@@ -117,13 +117,13 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client } = agreed;
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, client } = agreed;
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
     registered.set_properties(client);
     registered.note_login(&caller, &vhost);
     let connection = Connection {
-        session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, full_notified)),
+        session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library)),
         registered,
         input,
         channels: BTreeMap::new(),

@@ -49,7 +49,7 @@ pub struct Agreed {
     /// The client has the capability `connection.blocked`.
     pub blocks_notified: bool,
     /// The client has the capability `flotilla.nack_full`.
-    pub full_notified: bool,
+    pub is_library: bool,
     /// The client properties that operators see, shortened.
     pub client: BTreeMap<String, String>,
 }
@@ -78,7 +78,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let capable = |name| is_capable(&start_ok.client_properties, name);
         let cancels_notified = capable("consumer_cancel_notify");
         let blocks_notified = capable("connection.blocked");
-        let full_notified = capable("flotilla.nack_full");
+        let is_library = capable("flotilla.nack_full");
         let tune = connection::Tune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX, heartbeat: HEARTBEAT };
         self.output.put_method(0, tune);
         let connection::Method::TuneOk(tune_ok) = self.method().await? else { return Err(out_of_order("tune-ok")) };
@@ -98,7 +98,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         }
         self.output.put_method(0, connection::OpenOk {});
         let client = self_description(&start_ok.client_properties);
-        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, full_notified, client })
+        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, client })
     }
 
     /// The next method of class connection.

@@ -65,7 +65,7 @@ impl Output {
     }
 
     /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length: those of a
-    /// delivery are fitted to the frame, and those of a return have come in one.
+    /// delivery are fitted to the client, and those of a return have come in one.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) {
         let method = method.into();
         let max = self.frame_bytes_max();

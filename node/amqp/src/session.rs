@@ -24,8 +24,9 @@ pub struct Session {
     pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
-    /// The client wants the bit `requeue` set in the nack of a message whose only queue is full.
-    pub full_notified: bool,
+    /// The client is Flotilla's library. It wants the bit `requeue` set in the nack of a message whose only queue is
+    /// full, and reads properties of any length.
+    pub is_library: bool,
     /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,
     exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
@@ -40,7 +41,7 @@ impl Session {
         caller: Caller,
         vhost: String,
         cancels_notified: bool,
-        full_notified: bool,
+        is_library: bool,
     ) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
         Self {
@@ -49,7 +50,7 @@ impl Session {
             caller: Arc::new(caller),
             vhost: vhost.into(),
             cancels_notified,
-            full_notified,
+            is_library,
             owner,
             exclusive: Mutex::default(),
             taken_for_queues: Mutex::default(),
@@ -58,6 +59,11 @@ impl Session {
 
     pub fn rooms(&self) -> &Rooms {
         &self.shared.rooms
+    }
+
+    /// The longest frame of properties that the client reads.
+    pub fn header_frame_bytes_max(&self) -> usize {
+        if self.is_library { usize::MAX } else { self.output.frame_bytes_max() }
     }
 
     pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, Forbidden> {

@@ -130,7 +130,7 @@ impl Channel {
                 _ if !is_safe => {
                     errors.inc();
                     if let Some(delivery_tag) = number {
-                        let requeue = is_full && self.session.full_notified;
+                        let requeue = is_full && self.session.is_library;
                         self.put(basic::Nack { delivery_tag, multiple: false, requeue });
                     }
                 }

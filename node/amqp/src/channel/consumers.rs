@@ -219,7 +219,7 @@ impl Channel {
         let position = self.session.output.buffer.position();
         let held =
             Held { subscription: consumer.subscription.clone(), offset, failures, position, traced, _slot: Some(slot) };
-        let Some(content) = readable(&message, &consumer.queue, &self.session.output) else {
+        let Some(content) = readable(&message, &consumer.queue, self.session.header_frame_bytes_max()) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
         let delivery_tag = self.unacked.next_tag();
@@ -248,7 +248,7 @@ pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Optio
 }
 
 /// The message as this delivery shows it.
-pub(super) fn readable(message: &Delivered, queue: &Queue, output: &Output) -> Option<Content> {
+pub(super) fn readable(message: &Delivered, queue: &Queue, frame_bytes_max: usize) -> Option<Content> {
     let Some(record) = record(&message.record, message.offset) else {
         tracing::warn!(queue = queue.name, offset = message.offset, "a record that cannot be read is dead");
         return None;
@@ -258,5 +258,5 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, output: &Output) -> O
         0 => None,
         failures => Some(("x-delivery-count", i64::from(failures))),
     };
-    Some(envelope::for_amqp(&record, &queue.name, own, output.frame_bytes_max()))
+    Some(envelope::for_amqp(&record, &queue.name, own, frame_bytes_max))
 }

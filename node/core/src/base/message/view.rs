@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 use wire::kafka::batch::{Batch, BatchError, Headers, Record, Records};
 
 use super::fields::properties_view;
-use super::{BATCH_BYTES_MAX, Content};
+use super::{BATCH_BYTES_MAX, Content, envelope};
 use crate::peer::tools::{LastDeath, RecordField, RecordView};
 
 /// The bytes shown of a key or value in a list.
@@ -36,7 +36,7 @@ pub fn content(record: &Record, queue: &str) -> Content {
         record.headers = Headers::default();
         record.key = None;
     }
-    Content::from_record(record, queue)
+    envelope::for_amqp(&record, queue, None, usize::MAX)
 }
 
 /// A body as text, if it is UTF-8 and JSON's escapes do not multiply its size.
