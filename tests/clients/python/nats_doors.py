@@ -136,11 +136,15 @@ async def foreign_logs() -> int:
 
 async def cursor() -> int:
     """The consumer is a cursor: its metadata orders it by subject, and an operator sees it and removes it."""
-    js = await jetstream(0)
+    client = await connect(0)
+    js = client.jetstream(timeout=PATIENCE_S)
     name = await new_stream(js, "cursor")
     for body in ("a1", "a2", "b1"):
         await js.publish(f"{name}.{body[0]}", body.encode())
-    config = ConsumerConfig(ack_wait=600, metadata={"flotilla.ordered.by": "subject"})
+    failed = unique("failed")
+    ADMIN.create_topics([NewTopic(failed, 1)])[failed].result(PATIENCE_S)
+    rules = {"flotilla.ordered.by": "subject", "flotilla.dead.letter.topic": failed}
+    config = ConsumerConfig(ack_wait=600, max_deliver=5, metadata=rules)
     worker = await js.pull_subscribe(f"{name}.>", "billing", name, config)
 
     async def work(wanted: bytes) -> Any:
@@ -153,7 +157,12 @@ async def cursor() -> int:
     expect("the cursor", (listed["name"], listed["figures"]["pending"]), ("billing", 2))
     expect("behind a pending message", await fetch_briefly(worker), [])
     await first.ack_sync(PATIENCE_S)
-    await work(b"a2")
+
+    await (await work(b"a2")).term()
+    await flush(client)
+    letter = dict(consume(failed, 1)[0].headers())
+    told = letter["__dlq.errors.delivery.count"], letter["__dlq.errors.message"]
+    expect("the dead letter", told, (b"1", b"a consumer has terminated the message"))
 
     flotilla("cursor", "rm", name, "billing")
     expect("a removed cursor", (await fails(APIError, js.consumer_info(name, "billing"))).err_code, 10014)
