@@ -104,7 +104,9 @@ async fn failures_are_retried_and_end_as_dead_letters(place: Place) {
         }
         Ok(())
     });
-    queue.publish_all(["blocks", "fails", "hangs", "mends", "panics", "rejects"]).await.unwrap();
+    queue.publish_all(["blocks", "fails", "hangs", "panics", "rejects"]).await.unwrap();
+    // With the count of its failures, these headers exceed a frame.
+    queue.publish(Message::from("mends").with_header("h", "v".repeat((128 << 10) - 70))).await.unwrap();
 
     let dead = place.flotilla.queue(&format!("{}.dead", place.name)).await.unwrap();
     let doomed = ["fails", "hangs", "panics", "rejects"];
