@@ -51,9 +51,6 @@ impl PartitionMachine {
         }
         out.writes.extend(self.stream.rows().map(Write::Stream));
         self.cursors.put_recent_keys(contents.recent, out);
-
-        // Retention by size takes relocated records for a part of the appended bytes.
-        self.state.log_bytes = self.state.log_bytes.saturating_add(self.moved.bytes());
         self.index_end(at.index, out);
         self.trim_to_rules(at, out);
         Ok(1)

@@ -219,6 +219,10 @@ impl PartitionMachine {
                 Reply::Dead(DeadReason::Misplaced)
             };
         }
+        // Loaded records are new to this log, and retention by size goes by this count.
+        if self.stream.is_loading() {
+            self.state.log_bytes = self.state.log_bytes.saturating_add(payload.len() as u64);
+        }
         self.moved.cut(from, to, out);
         if let Some(max_timestamp) = live.iter().map(|(max_timestamp, _)| *max_timestamp).max() {
             let bytes = payload.len() as u64;

@@ -59,6 +59,22 @@ fn a_loaded_stream_has_the_ids_and_cursors_of_its_copy() {
     log.assert_stored();
 }
 
+/// Such a replica lacks the first relocations, whose records are deleted by the time that it has caught up.
+#[test]
+fn a_replica_from_a_checkpoint_amid_a_load_counts_the_same_bytes() {
+    let source = source();
+    let mut log = Log::loading(&source);
+    let checkpoint = log.machine.checkpoint(0, &mut Out::default());
+    let machine = PartitionMachine::from_checkpoint(checkpoint, log.machine.applied().0 + 2).unwrap();
+    let mut late = Log { machine, now: log.now, ..Log::default() };
+
+    for replica in [&mut log, &mut late] {
+        replica.run(Command::EndLoad(source.machine.contents())).unwrap();
+        replica.run(Command::Trim { before: 6 }).unwrap();
+    }
+    assert_eq!(late.machine.state(), log.machine.state());
+}
+
 #[test]
 fn clients_and_limits_wait_for_the_end_of_a_load() {
     let source = source();
