@@ -7,6 +7,9 @@ use crate::apply::At;
 use crate::cursor::ackset::AckSetRefusal;
 use crate::stream::{Contents, Extent, Outline, StreamRefusal, UnmetCondition};
 
+/// Leaves later appends room to count on.
+const OFFSET_MAX: i64 = i64::MAX / 2;
+
 impl PartitionMachine {
     pub fn outline(&self) -> Outline {
         let State { log_start: start, next_offset: next, max_timestamp, max_timestamp_offset, .. } = self.state;
@@ -28,7 +31,7 @@ impl PartitionMachine {
             return Err(StreamRefusal::Id(UnmetCondition::Unexpected(self.state.next_offset).into()));
         }
         let Outline { start, next, max_timestamp, max_timestamp_offset } = outline;
-        if !(0..=next).contains(&start) {
+        if !(0..=next).contains(&start) || next > OFFSET_MAX {
             return Err(AckSetRefusal::OutOfRange.into());
         }
 

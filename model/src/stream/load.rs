@@ -1,8 +1,11 @@
 //! Moves the state of a stream into another log that has the same offsets (`partition/load`).
 //! Invariant: what names the entries, bytes or dead-letter targets of the copied log stays behind.
 
-use super::{Command, Extent, Key, Part, Restored, Row, StreamState, Value};
+use super::{Block, Command, Extent, Key, Part, Restored, Row, StreamState, Value};
 use crate::cursor::ackset;
+
+/// More than any batch counts.
+const RECORD_BYTES_MAX: u64 = 1 << 36;
 
 impl StreamState {
     /// Whether the stream's rules, or a restore, forbid this command.
@@ -34,6 +37,15 @@ impl StreamState {
         self.change_upgraded(|upgraded| upgraded.is_loading = true);
     }
 
+    /// Rows come from a caller. With other figures, later applies would overflow, or a restart would drop new keys.
+    fn is_plausible(&self, extent: Extent) -> bool {
+        let is_sound = |block: &Block| block.records <= extent.next.unsigned_abs() && block.largest <= RECORD_BYTES_MAX;
+        self.sizes.total <= u64::MAX / 2
+            && self.sizes.blocks.values().all(is_sound)
+            && self.index.by_offset.values().all(|indexed| indexed.bytes <= RECORD_BYTES_MAX)
+            && self.upgraded.is_none_or(|upgraded| upgraded.stale_below <= extent.next)
+    }
+
     /// Becomes the copied stream, under this stream's limits. Returns false, and changes nothing, if the rows do not
     /// fit the log.
     pub(crate) fn end_load(&mut self, rows: Vec<Row>, extent: Extent) -> bool {
@@ -41,7 +53,8 @@ impl StreamState {
         for row in rows {
             restored.put(row);
         }
-        let Some(copy) = restored.finish().ok().filter(|copy| copy.fits(extent)) else { return false };
+        let copy = restored.finish().ok().filter(|copy| copy.fits(extent) && copy.is_plausible(extent));
+        let Some(copy) = copy else { return false };
 
         let before = std::mem::replace(self, copy);
         self.cost = before.cost;

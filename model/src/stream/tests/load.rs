@@ -106,3 +106,16 @@ fn a_stream_that_a_client_has_used_is_not_loaded() {
         assert!(log.run(begin.clone()).is_err());
     }
 }
+
+#[test]
+fn figures_that_would_overflow_are_refused() {
+    let source = source();
+    let endless = Outline { next: i64::MAX, ..source.machine.outline() };
+    assert!(Log::stream().run(Command::BeginLoad(Named(endless))).is_err());
+
+    let mut contents = source.machine.contents();
+    let block = Block { records: 1, bytes: u64::MAX, largest: 1 };
+    contents.rows.push(Row { key: Key::Block(2), value: Some(Value::Block(block)) });
+    let mut log = Log::loading(&source);
+    assert!(log.run(Command::EndLoad(contents)).is_err() && log.machine.stream().is_loading());
+}
