@@ -67,7 +67,8 @@ impl Log {
     /// is a stream with much to free.
     fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
-        if !raft.knows_end() || !local.role().leads {
+        // A pass would take the records that a restore has yet to bring for dropped ones.
+        if !raft.knows_end() || !local.role().leads || raft.partition(|machine| machine.stream().is_loading())? {
             return None;
         }
         let (task, work) = match self.compaction_of(&local) {

@@ -53,7 +53,8 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
     let raft = local.raft();
     let Some(rules) = space_checkpoints(context, image, local.placement(), raft) else { return };
     raft.purge();
-    if !raft.knows_end() {
+    // A restore sets the topic's configs last, and a log start that goes by earlier ones could apply after its end.
+    if !raft.knows_end() || raft.partition(|machine| machine.stream().is_loading()) == Some(true) {
         return;
     }
     let now_ms = context.clock.wall_ms();
