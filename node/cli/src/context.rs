@@ -122,6 +122,22 @@ pub fn admin() -> String {
     IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
 }
 
+/// The admin addresses of the cluster at `bootstrap`. The context's login must not go to another cluster, nor another
+/// login to the context's.
+pub fn admin_beside(bootstrap: &str) -> String {
+    if IN_USE.get().is_some_and(|addresses| addresses.bootstrap == bootstrap) {
+        return admin();
+    }
+    match std::env::var("FLOTILLA_ADMIN") {
+        Ok(list) if !list.is_empty() => list,
+        _ if bootstrap == DEV.0 => DEV.1.to_owned(),
+        _ => {
+            let hosts = bootstrap.split(',').map(|address| address.rsplit_once(':').map_or(address, |(host, _)| host));
+            hosts.collect::<Vec<_>>().join(",")
+        }
+    }
+}
+
 /// Makes `given`, completed by the context, the login of the process. If the command `is_elsewhere`, at addresses of
 /// its own, only a context with a CA lends its login: any other would send its password to a stranger.
 pub fn log_in(given: Login, mut command: Command, is_elsewhere: bool) -> anyhow::Result<()> {

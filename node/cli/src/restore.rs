@@ -19,7 +19,7 @@ use node_core::seams::{Clock, EngineFactory, Rocks, SystemClock};
 use rustix::fs::Mode;
 use serde_json::json;
 
-use super::{Admin, Bootstrap, Output, output, terminal};
+use super::{Bootstrap, Output, output, terminal};
 
 /// What expires within this time counts as expired, since the new cluster takes a while to start.
 const SOON_MS: i64 = 3_600_000;
@@ -60,8 +60,11 @@ pub struct Options {
     dry_run: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
-    #[command(flatten)]
-    admin: Admin,
+    // Without a default or a variable, since those must not decide the login of a command that may not need them.
+    /// Admin (HTTP) addresses, for a stream or a bucket [default: the context's, FLOTILLA_ADMIN, or the hosts of
+    /// --bootstrap]
+    #[arg(long)]
+    admin: Option<String>,
     #[command(flatten)]
     output: Output,
 }

@@ -21,7 +21,7 @@ use wire::kafka::batch::Batch;
 
 use super::{Options, Saved, Target};
 use crate::client::ConfigChange;
-use crate::{client_of, output, post, terminal};
+use crate::{client_of, context, credentials, output, post, terminal};
 
 const ROUTE: &str = "/v1/restores";
 /// A step becomes one entry, which a reader reads whole. These are the sizes that compaction writes.
@@ -35,7 +35,7 @@ type SavedLog = Replay<BufReader<File>>;
 
 /// Returns false, after a warning and without any change, if the cluster can take the records only as a topic.
 pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> anyhow::Result<bool> {
-    let admin = options.admin.admin.as_str();
+    let admin = &options.admin.clone().unwrap_or_else(|| context::admin_beside(&options.bootstrap.bootstrap));
     let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
     let mut log = saved.folder.replay(group)?;
     ensure!(!log.machine().stream().is_loading(), "{} was itself being restored: use another backup", old.name);
@@ -108,7 +108,12 @@ async fn preview(
     request: &RestoreRequest,
     old: &StreamDeclaration,
 ) -> anyhow::Result<Option<RestorePlan>> {
-    let why = match post(admin, ROUTE, &json!(request)).await {
+    let asked = async {
+        let lacks_tls = credentials::is_https(admin) && credentials::for_admin(admin).tls.is_none();
+        ensure!(!lacks_tls, "{admin} needs TLS");
+        post(admin, ROUTE, &json!(request)).await
+    };
+    let why = match asked.await {
         Err(error) => format!("{error:#}; --admin names the admin port"),
         Ok(response) => match (response.json(), response.status) {
             (Ok(plan), _) => return Ok(Some(plan)),
