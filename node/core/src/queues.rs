@@ -33,7 +33,7 @@ pub use crate::cursors::{
 };
 pub use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
-pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words};
+pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words, stream_config};
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;

@@ -6,6 +6,7 @@ use model::controller::topology::SubjectStream;
 use model::named::is_default;
 use model::stream::{Discard, RetentionPolicy, StreamLimits};
 use model::subject::is_name;
+use node_core::queues::stream_config;
 use node_core::subjects::BoundStream;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -103,13 +104,9 @@ pub fn sort_out(
 }
 
 impl StreamConfig {
-    /// The configuration that is in force. A restore or an import may change a stream's name, subjects and limits, and
-    /// cannot change its note.
     pub fn of(listening: &BoundStream) -> Self {
-        let mut known: Self = serde_json::from_str(&listening.rules.note).unwrap_or_default();
-        known.config.name = listening.stream.name().to_owned();
-        known.config.follow(&listening.rules);
-        known
+        let noted: Self = serde_json::from_str(&listening.rules.note).unwrap_or_default();
+        Self { config: Config::in_force(listening.stream.name(), &listening.rules), ..noted }
     }
 
     /// How a topic, a queue or another protocol's stream looks to a client that reads it.
@@ -171,32 +168,8 @@ impl Config {
         config.objection().map_or(Ok(config), |why| Err(Failure::stream_config(why)))
     }
 
-    /// Reverses [`StreamConfig::rules`].
-    fn follow(&mut self, rules: &SubjectStream) {
-        let StreamLimits { messages, bytes, per_key, age_ms, window_ms, discard, retention, is_sealed, .. } =
-            rules.limits;
-        let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
-        // The rules round a client's time up to milliseconds.
-        let nanos = |noted: i64, ms: i64| {
-            if json::ms(noted).unwrap_or(0) == ms { noted } else { ms.saturating_mul(json::NANOS_PER_MS) }
-        };
-
-        self.subjects.clone_from(&rules.subjects);
-        self.sealed = is_sealed;
-        self.retention = match retention {
-            RetentionPolicy::Limits => Retention::Limits,
-            RetentionPolicy::Interest => Retention::Interest,
-            RetentionPolicy::WorkQueue => Retention::WorkQueue,
-        };
-        self.limits = Limits {
-            max_msgs: count(messages),
-            max_bytes: count(bytes),
-            max_age: nanos(self.limits.max_age, age_ms.unwrap_or(0)),
-            max_msgs_per_subject: count(per_key),
-            discard: if discard == Discard::Old { Discarded::Old } else { Discarded::New },
-            discard_new_per_subject: discard == Discard::NewPerKey,
-            duplicate_window: nanos(self.limits.duplicate_window, window_ms),
-        };
+    fn in_force(name: &str, rules: &SubjectStream) -> Self {
+        serde_json::from_value(stream_config(name, rules).into_iter().collect()).unwrap_or_default()
     }
 
     fn fill_in(&mut self) {
@@ -326,15 +299,12 @@ mod tests {
         let request = br#"{"max_msgs": 7, "max_age": 1500001, "discard": "new", "retention": "interest"}"#;
         let noted = Config::read("S", request).unwrap();
         let mut rules = StreamConfig { config: noted.clone(), created_ms: None }.rules().unwrap();
-        let mut config = noted.clone();
-        config.follow(&rules);
-        assert_eq!(config, noted);
+        assert_eq!(Config::in_force("S", &rules), noted);
 
         rules.subjects.clear();
         rules.limits.age_ms = None;
-        config.follow(&rules);
         assert_eq!(
-            config,
+            Config::in_force("S", &rules),
             Config { subjects: Vec::new(), limits: Limits { max_age: 0, ..noted.limits.clone() }, ..noted }
         );
     }

@@ -77,6 +77,8 @@ fn a_jetstream_stream_returns_with_sequences_consumers_and_the_config_in_force()
     expected["config"]["max_age"] = 0.into();
     expected["config"].as_object_mut().unwrap().remove("subjects");
     assert_eq!(shown(&mut nats, "COPY"), expected);
+    let described = ok(&source, "queue describe COPY -o json", "");
+    assert_eq!(serde_json::from_str::<Value>(&described).unwrap()["queue"]["config"], expected["config"]);
 
     nats.ask("STREAM.DELETE.SHOP", &json!({}));
     ok(&source, "restore copy --topic SHOP", "");

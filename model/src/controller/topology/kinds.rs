@@ -45,6 +45,11 @@ impl LogKind {
         }
     }
 
+    /// The kind of the stream that a client of NATS makes under this name.
+    pub fn of_nats(name: &str) -> Self {
+        if name.starts_with(BUCKET_PREFIX) { Self::Bucket } else { Self::JetStream }
+    }
+
     pub fn of_key(key: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.key() == key)
     }
@@ -71,8 +76,7 @@ impl Queue {
             Some(Origin::Partition) => LogKind::Topic,
             Some(Origin::Amqp) => LogKind::RabbitStream,
             Some(Origin::Redis) => LogKind::RedisStream,
-            Some(Origin::Nats) if self.name.starts_with(BUCKET_PREFIX) => LogKind::Bucket,
-            Some(Origin::Nats) => LogKind::JetStream,
+            Some(Origin::Nats) => LogKind::of_nats(&self.name),
         }
     }
 }

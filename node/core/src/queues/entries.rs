@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use model::controller::security::Operation;
 use model::controller::topology::{BUCKET_PREFIX, LogKind, Queue, SubjectStream};
+use model::stream::{Discard, RetentionPolicy, StreamLimits};
 use model::subject;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
 
@@ -28,6 +29,7 @@ const SEARCH_DURATION: Duration = Duration::from_secs(1);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header by which NATS' clients mark the deletion of a key.
 const KEY_OPERATION: &[u8] = b"KV-Operation";
+const NANOS_PER_MS: i64 = 1_000_000;
 
 /// The kinds of log whose clients see neither records nor AMQP's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -327,10 +329,43 @@ fn key_prefix(queue: &Queue) -> String {
     bucket.map(|bucket| format!("$KV.{bucket}.")).unwrap_or_default()
 }
 
-/// The config that NATS' clients see, which the door keeps in the stream's note.
-pub(super) fn stream_config(stream: &SubjectStream) -> Option<BTreeMap<String, Json>> {
-    let note: Json = serde_json::from_str(&stream.note).ok()?;
-    serde_json::from_value(note.get("config")?.clone()).ok()
+/// The config of a JetStream stream or a bucket that is in force, as NATS' clients and operators see it. The door keeps
+/// a config in the stream's note, but a restore or an import may give the stream another name, subjects and limits.
+pub fn stream_config(name: &str, stream: &SubjectStream) -> BTreeMap<String, Json> {
+    let note: Json = serde_json::from_str(&stream.note).unwrap_or_default();
+    let noted = &note["config"];
+    let StreamLimits { messages, bytes, per_key, age_ms, window_ms, discard, retention, is_sealed, .. } = stream.limits;
+    let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
+    // The rules round a client's time up to milliseconds.
+    let nanos = |field: &str, ms: i64| {
+        let whole = ms.saturating_mul(NANOS_PER_MS);
+        let rounds_to_whole = |nanos: &i64| (1 + whole.saturating_sub(NANOS_PER_MS)..=whole).contains(nanos);
+        noted[field].as_i64().filter(rounds_to_whole).unwrap_or(whole)
+    };
+    let retention = match retention {
+        RetentionPolicy::Limits => "limits",
+        RetentionPolicy::Interest => "interest",
+        RetentionPolicy::WorkQueue => "workqueue",
+    };
+
+    let mut config: BTreeMap<String, Json> = serde_json::from_value(noted.clone()).unwrap_or_default();
+    for (field, value) in [
+        ("name", json!(name)),
+        ("subjects", json!(Some(&stream.subjects).filter(|subjects| !subjects.is_empty()))),
+        ("sealed", json!(is_sealed)),
+        ("retention", json!(retention)),
+        ("max_msgs", json!(count(messages))),
+        ("max_bytes", json!(count(bytes))),
+        ("max_msgs_per_subject", json!(count(per_key))),
+        ("max_age", json!(nanos("max_age", age_ms.unwrap_or(0)))),
+        ("duplicate_window", json!(nanos("duplicate_window", window_ms))),
+        ("discard", json!(if discard == Discard::Old { "old" } else { "new" })),
+        ("discard_new_per_subject", json!((discard == Discard::NewPerKey).then_some(true))),
+    ] {
+        config.insert(field.to_owned(), value);
+    }
+    config.retain(|_, value| !value.is_null());
+    config
 }
 
 /// A stream's config for people: the subjects first, durations with their unit, and no switch that is off.

@@ -228,7 +228,7 @@ fn queue(vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyErro
 fn stream(vhost: String, fields: &mut Fields) -> Result<StreamDeclaration, TopologyError> {
     let name = fields.required("name")?;
     let key = fields.required("kind")?;
-    let rules = match LogKind::ALL.into_iter().find(|kind| kind.key() == key) {
+    let rules = match LogKind::of_key(&key) {
         Some(LogKind::RedisStream) => None,
         Some(LogKind::JetStream | LogKind::Bucket) => Some(SubjectStream {
             subjects: serde_json::from_value(fields.take("subjects"))

@@ -292,7 +292,7 @@ impl Queues {
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
         let (stats, history_bytes, hot_key) =
             tokio::join!(self.cursors().queue_stats(queue), self.history_bytes(queue), self.cursors().hot_key(queue));
-        let config = self.image().subject_stream(queue).and_then(|stream| stream_config(stream));
+        let config = self.image().subject_stream(queue).map(|stream| stream_config(&queue.name, stream));
         let details = QueueDetails { history_bytes: history_bytes.ok(), config, hot_key };
         QueueReport { details, ..self.queue_row(queue, self.rules(queue), stats) }
     }

@@ -2,7 +2,7 @@
 //! Invariant: a declaration never changes a stream that exists, since a new limit could delete its messages.
 
 use model::controller::topology::{
-    BUCKET_PREFIX, DEFAULT_VHOST, LogKind, NewStream, Origin, PutStream, Queue, SubjectStream, TopologyChange,
+    DEFAULT_VHOST, LogKind, NewStream, Origin, PutStream, Queue, SubjectStream, TopologyChange,
 };
 use model::controller::{Image, TopologyError};
 use model::limits::ARGUMENT_BYTES_MAX;
@@ -33,11 +33,7 @@ impl StreamDeclaration {
     }
 
     pub fn kind(&self) -> LogKind {
-        match self.rules {
-            None => LogKind::RedisStream,
-            Some(_) if self.name.starts_with(BUCKET_PREFIX) => LogKind::Bucket,
-            Some(_) => LogKind::JetStream,
-        }
+        if self.rules.is_some() { LogKind::of_nats(&self.name) } else { LogKind::RedisStream }
     }
 
     /// The change that makes the stream; `None` if `image` has the stream already.
