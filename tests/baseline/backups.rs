@@ -4,11 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::PoisonError;
 
-use harness::{Servers, binary, repository};
+use harness::{Server, Servers, binary, repository};
 use tempfile::TempDir;
 
-use crate::ONE_AT_A_TIME;
 use crate::set::{NODES, Open, Set, TOKEN, succeeded};
+use crate::told::lacks;
+use crate::{ONE_AT_A_TIME, READY_WITHIN};
 
 /// Each stored backup, and the release whose killed nodes it copies.
 const STORED: [(&str, &str); 3] = [
@@ -28,25 +29,71 @@ fn a_new_backup_is_restored_whole() {
 fn stored_backups_are_restored_whole() {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     for (archive, release) in STORED {
-        let archive = repository().join("tests/baseline").join(archive);
-        let backup = tempfile::tempdir().expect("a folder");
-        run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path()));
-        restore(backup.path(), &Set::new(release, "killed"));
+        let backup = unpack(archive);
+        let set = Set::new(release, "killed");
+        let open = restore(backup.path(), &set);
+        if set.level() == 4 {
+            let warned = command(&open, "restore . --topic redis-in-log --as as-topic", backup.path());
+            assert!(warned.contains("returns as a plain topic") && warned.contains("finalize"), "{warned}");
+        }
     }
+}
+
+#[test]
+fn stored_streams_and_buckets_return_as_their_kinds_and_stay_so() {
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let set = Set::new("95145a06", "killed");
+    let backup = unpack("95145a06/backup.tar.xz");
+    let mut told = set.told()["holds"].take();
+    let kinds = told.as_object_mut().expect("an object");
+    kinds.retain(|kind, _| kind == "redis" || kind == "jetstream");
+
+    let mut open = Open::start(Servers::new(NODES, &[]), set.day());
+    for name in kinds.values().flat_map(|streams| streams.as_object().expect("an object").keys()) {
+        command(&open, &format!("restore . --topic {name}"), backup.path());
+    }
+
+    let again = tempfile::tempdir().expect("a folder");
+    command(&open, "backup copy", again.path());
+    command(&open, "topic rm KV_in-log", again.path());
+    command(&open, "restore copy --topic KV_in-log", again.path());
+
+    open.servers.nodes.iter_mut().for_each(Server::kill);
+    open.servers.start_all();
+    open.servers.ready_within(READY_WITHIN);
+    let read = serde_json::from_str(&open.run("restored_streams.py", &[])).expect("JSON");
+    assert_eq!(lacks(&told, &read), Vec::<String>::new());
+}
+
+fn unpack(archive: &str) -> TempDir {
+    let archive = repository().join("tests/baseline").join(archive);
+    let backup = tempfile::tempdir().expect("a folder");
+    run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path()));
+    backup
+}
+
+/// Runs a command in `folder` as an administrator, and returns its warnings.
+fn command(open: &Open, line: &str, folder: &Path) -> String {
+    let token = open.servers.home.path().join("token");
+    std::fs::write(&token, TOKEN).expect("a file");
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).current_dir(folder).env("FLOTILLA_TOKEN_FILE", token);
+    command.env("FLOTILLA_BOOTSTRAP", open.servers.bootstrap());
+    command.env("FLOTILLA_ADMIN", open.servers.addresses(Server::admin));
+
+    let output = command.output().expect("the program starts");
+    succeeded(line, &output);
+    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// Takes an administrator's backup of a cluster that runs on a copy of `set`.
 pub fn take(set: &Set) -> TempDir {
     let backup = tempfile::tempdir().expect("a folder");
-    let source = Open::copy(set);
-    let admin = source.servers.nodes[0].admin().to_string();
-    let token = source.servers.home.path().join("token");
-    std::fs::write(&token, TOKEN).expect("a file");
-    run(Command::new(binary()).arg("backup").arg(backup.path()).args(["--admin", &admin, "--token-file"]).arg(token));
+    command(&Open::copy(set), &format!("backup {}", backup.path().display()), backup.path());
     backup
 }
 
-fn restore(backup: &Path, set: &Set) {
+fn restore(backup: &Path, set: &Set) -> Open {
     let mut told = set.told();
     let servers = Servers::new(NODES, &[]);
     run(Command::new(binary()).arg("restore").arg(backup).arg(servers.home.path()));
@@ -54,7 +101,9 @@ fn restore(backup: &Path, set: &Set) {
     cluster.retain(|name, _| !["id", "nodes", "operations", "reassignments"].contains(&name.as_str()));
     // An unfinished move is restored at its target.
     told["holds"]["topics"]["parked"]["partitions"][0]["replicas"] = serde_json::json!([3]);
-    Open::start(servers, set.day()).await_same(&told["holds"]);
+    let open = Open::start(servers, set.day());
+    open.await_same(&told["holds"]);
+    open
 }
 
 fn run(command: &mut Command) {

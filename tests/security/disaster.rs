@@ -48,6 +48,11 @@ fn the_last_node_of_a_closed_cluster_gives_back_all_that_it_had_synced() {
     assert!(!kafka::serves_strangers(new.node().kafka()));
     assert_eq!(new.as_owner("acl ls"), rules);
     read(&new);
+
+    let line = format!("restore {} --topic feed --as plain --ca ca.pem --user bob", old.path("last").display());
+    let without_role = printed(&feed(&mut new.command(&line), ""));
+    assert_has(&without_role, "returns as a plain topic");
+    assert_has(&without_role, "role");
 }
 
 fn three_nodes() -> Site {
