@@ -83,6 +83,7 @@ pub const SOMETIMES: &[&str] = &[
     "replica quarantined",
     "snapshot installed",
     "static member replaced without a rebalance",
+    "stream restored",
     "stream trimmed",
     "task moved in a transaction",
     "tenant admitted",

@@ -40,6 +40,8 @@ pub enum Workload {
     Backups,
     /// Leaders that were replaced are asked to read and to trim.
     Deposed,
+    /// A Redis stream is loaded from a copy, as `restore --topic` does it.
+    Restores,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -52,6 +54,7 @@ impl Workload {
             Self::Log => 75,
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
+            Self::Restores => 40,
             Self::Probes | Self::Redis | Self::Library | Self::Nats => 33,
             // A run with logins has no upgrade, and hardly any damage.
             Self::Logins => 15,
@@ -97,7 +100,7 @@ pub fn of(seed: u64) -> Workloads {
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
-    if drawn.iter().all(|workload| matches!(workload, Workload::Backups | Workload::Deposed)) {
+    if drawn.iter().all(|workload| matches!(workload, Workload::Backups | Workload::Deposed | Workload::Restores)) {
         drawn.insert(Workload::Log);
     }
     drawn
@@ -115,7 +118,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Library => seed % 6 == 4 && !is_closed,
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
-        Workload::Backups | Workload::Deposed => false,
+        Workload::Backups | Workload::Deposed | Workload::Restores => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

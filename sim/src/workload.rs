@@ -96,7 +96,7 @@ pub async fn run(
         tasks.spawn_local(nats::run(seed, calls.clone(), history.clone()));
     }
     if has(Workload::Redis) {
-        tasks.spawn_local(streams::run(seed, calls, history.clone()));
+        tasks.spawn_local(streams::run(seed, calls.clone(), history.clone()));
     }
     create_topics(nodes, &workloads).await;
     if has(Workload::Queues) {
@@ -119,6 +119,9 @@ pub async fn run(
             Workload::Logins => {
                 logins::spawn(&history, &mut rng, &mut tasks);
                 tenant::spawn(&history, &mut rng, &mut tasks).await;
+            }
+            Workload::Restores => {
+                tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
             Workload::Redis | Workload::Nats | Workload::Backups | Workload::Deposed => {}
         }

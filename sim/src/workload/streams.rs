@@ -6,6 +6,7 @@
 mod client;
 mod consume;
 mod moves;
+pub mod restores;
 mod trims;
 mod write;
 
