@@ -46,7 +46,7 @@ manifests:
 check: bootstrap
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
+	pyflakes3 docs/move tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/kinds
 	tests/manual/vet
@@ -64,7 +64,7 @@ unit: bootstrap
 	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
-# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, 14 seeds.
+# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, simulated seeds.
 # test-rest: the client matrix, the browser, the previous release, slow scenarios, more seeds. test-all: both.
 test test-rest test-all: bootstrap
 	@deploy/bootstrap test

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use harness::{Cluster, Options, binary, repository};
+use harness::{Cluster, Options, binary, free_ports, repository};
 
 const WORKER: &str = "docs/worker.md";
 /// These pages share one cluster on separate machines, in this order.
@@ -16,24 +16,26 @@ const PERMISSIONS: &str = "docs/permissions.md";
 const ON_ONE_MACHINE: &str = "\n## On one machine\n";
 /// `tests/deploy` follows this page on booted systems.
 const INSTALL: &str = "docs/install.md";
+/// These pages need the system that their reader moves from.
+const BESIDE_A_PEER: [&str; 2] = ["docs/from-redis.md", "docs/from-nats.md"];
 
 /// Runs a script of this folder behind `wrapper`. The script may import the modules of `tests/deploy`.
-fn passes(wrapper: &mut Command, script: &str, pages: &[&str]) {
+fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {
     let tests = repository().join("tests");
     let work = tempfile::tempdir().expect("a temporary folder");
     wrapper.env("PYTHONPATH", tests.join("deploy")).env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path());
-    wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("manual").join(script)).args(pages);
-    assert!(wrapper.status().expect("a process").success(), "{script} {pages:?} failed");
+    wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("manual").join(script)).args(arguments);
+    assert!(wrapper.status().expect("a process").success(), "{script} {arguments:?} failed");
 }
 
-fn passes_on_a_new_cluster(script: &str, pages: &[&str]) {
+fn passes_on_a_new_cluster(script: &str, arguments: &[&str]) {
     let data = tempfile::tempdir().expect("a temporary folder");
-    let settings: &[&str] = if pages == [PERMISSIONS] { &["cluster.secret=the secret of the manual"] } else { &[] };
+    let settings: &[&str] = if arguments == [PERMISSIONS] { &["cluster.secret=the secret of the manual"] } else { &[] };
     let folder = Some(data.path().to_owned());
     let options = Options { data: folder, settings, redis: true, nats: true, ..Options::default() };
     let cluster = Cluster::start(options);
     let ready = cluster.ready.to_string();
-    passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, pages);
+    passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, arguments);
     cluster.stop();
 }
 
@@ -52,7 +54,8 @@ fn the_manual_runs_on_a_dev_cluster() {
     let files = fs::read_dir(repository().join("docs")).expect("the manual's folder");
     let names = files.map(|file| format!("docs/{}", file.expect("a file").file_name().to_string_lossy()));
     for page in names.filter(|name| name.ends_with(".md")).chain(["README.md".to_owned()]) {
-        let runs_elsewhere = page == WORKER || page == INSTALL || ON_MACHINES.contains(&page.as_str());
+        let mut others = [WORKER, INSTALL].into_iter().chain(ON_MACHINES).chain(BESIDE_A_PEER);
+        let runs_elsewhere = others.any(|other| page == other);
         let text = fs::read_to_string(repository().join(&page)).expect("a page is text");
         if (text.contains("```console") && !runs_elsewhere) || text.contains(ON_ONE_MACHINE) {
             passes_on_a_new_cluster("dev.py", &[&page]);
@@ -64,6 +67,24 @@ fn the_manual_runs_on_a_dev_cluster() {
 #[ignore = "test-all: needs go"]
 fn the_manual_runs_its_worker() {
     passes_on_a_new_cluster("dev.py", &[WORKER]);
+}
+
+#[test]
+#[ignore = "test-all: needs redis-server"]
+fn the_manual_moves_in_from_redis() {
+    passes_on_a_new_cluster("moving_redis.py", &[&free_ports(1).to_string()]);
+}
+
+#[test]
+#[ignore = "test-all: needs nats-server"]
+fn the_manual_moves_in_from_nats() {
+    passes_on_a_new_cluster("moving_nats.py", &[&free_ports(1).to_string()]);
+}
+
+#[test]
+#[ignore = "test-long: needs java"]
+fn the_manual_moves_in_from_kafka() {
+    passes_on_a_new_cluster("moving_kafka.py", &[&free_ports(2).to_string()]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Only names what tests/clients/peer-kafka and kafka-tools.sh put on their class path: Apache Kafka's broker, its tools and their run-time jars. -->
+<!-- Only names what the tests put on their class path: Apache Kafka's broker, its tools, MirrorMaker and their run-time jars. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>flotilla.tests</groupId>
@@ -15,6 +15,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-tools</artifactId>
+      <version>4.3.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
       <version>4.3.0</version>
     </dependency>
     <dependency>

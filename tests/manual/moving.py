@@ -1,0 +1,61 @@
+"""What the tests of the guides for moving in share. Their argument is the first free port for the old system."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from common import REPOSITORY, WORK, until
+from dev import dev_terminal
+
+PORT = int(sys.argv[1])
+NODES = json.loads(os.environ["FLOTILLA_READY"])["nodes"]
+
+
+@contextmanager
+def running(*command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
+    process = subprocess.Popen(command, cwd=WORK)
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@contextmanager
+def old_system(*command: str | Path) -> Iterator[None]:
+    def listens() -> bool:
+        assert server.poll() is None, f"{command[0]} has ended"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", PORT)) == 0
+
+    with running(*command) as server:
+        until(listens, f"{command[0]} listens", period=0.05)
+        yield
+
+
+def follow(page: str, old_address: str) -> None:
+    """Also leaves the binary on the path, where the scripts look for it."""
+    os.environ["PATH"] = f"{WORK}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    with dev_terminal() as session:
+        session.addresses[old_address] = f"127.0.0.1:{PORT}"
+        session.follow(REPOSITORY / "docs" / page)
+
+
+class Script:
+    def __init__(self, name: str, *arguments: str) -> None:
+        self.command = [sys.executable, str(REPOSITORY / "docs/move" / name), *arguments]
+
+    def says(self, *lines: str, status: int = 0) -> None:
+        done = subprocess.run(self.command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        assert done.returncode == status and all(line in done.stdout for line in lines), done.stdout
+
+    def kill_once(self, has_begun: Callable[[], object]) -> None:
+        with running(*self.command) as process:
+            until(has_begun, "the copy has begun", period=0.005)
+            process.send_signal(signal.SIGKILL)
