@@ -39,8 +39,8 @@ use crate::base::Base;
 use crate::throttle::Throttle;
 
 pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-pub use crate::peer::clients::{ClientReport, ClientTraffic};
-pub use crate::peer::questions::{Channels, ConnectionReport, Member, NodeState, Quorum};
+pub use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
+pub use crate::peer::questions::{Channels, Member, NodeState, Quorum};
 pub use auto_create::{TokenBucket, random_topic_id};
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};

@@ -8,8 +8,7 @@ use model::NodeId;
 use super::connections::ClientScope;
 use super::{Cluster, ClusterAdmin};
 use crate::base::{AskError, Gathered};
-use crate::peer::clients::ClientReport;
-use crate::peer::questions::ConnectionReport;
+use crate::peer::clients::{ClientReport, ConnectionReport};
 use crate::peer::requests;
 
 impl ClusterAdmin {

@@ -16,8 +16,7 @@ use super::channels::{ChannelList, ListedChannel};
 use crate::access::Caller;
 use crate::metrics::ListenerLabel;
 use crate::peer::channels::ChannelReport;
-use crate::peer::clients::{ClientReport, ClientTraffic};
-use crate::peer::questions::ConnectionReport;
+use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
 use crate::seams::{ByteMeter, Stream};
 
 /// How often connections are checked for deleted virtual hosts.

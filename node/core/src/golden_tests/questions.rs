@@ -10,15 +10,15 @@ use raft::StateDigest;
 use super::queues::stats;
 use super::{check, pin, variants};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-use crate::peer::clients::{ClientReport, ClientTraffic};
+use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
 use crate::peer::cursors::{
     ActiveConsumer, CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound,
     Selection,
 };
 use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::questions::{
-    Answered, Channels, ConnectionReport, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup,
-    PartitionLag, Question, Quorum, Rebalanced,
+    Answered, Channels, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup, PartitionLag,
+    Question, Quorum, Rebalanced,
 };
 use crate::peer::security::{InsecureClient, Lack, NodeSecurity};
 use crate::peer::tools;

@@ -1,11 +1,41 @@
-//! The client connections of all protocols, as a node reports them. Plain data, with field names (ADR 019).
-use serde::{Deserialize, Serialize};
+//! The client connections of all protocols, as a node reports them. Plain data.
+use std::collections::BTreeMap;
 
-use super::questions::ConnectionReport;
+use model::NodeId;
+use serde::{Deserialize, Serialize};
 
 const AMQP: &str = "amqp";
 
-/// A client's connection, of any protocol.
+/// A client's connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ConnectionReport {
+    /// The name of the connection, made of the client's and the node's address.
+    pub name: String,
+    /// The node that the client is connected to.
+    #[schema(value_type = u32)]
+    pub node: NodeId,
+    /// The user that logged in; empty until then.
+    pub user: String,
+    /// The virtual host of the connection; empty in a protocol that has none.
+    pub vhost: String,
+    /// The client's IP address.
+    pub peer_host: String,
+    /// The client's port.
+    pub peer_port: u16,
+    /// The IP address that the client connected to.
+    pub host: String,
+    /// The port that the client connected to.
+    pub port: u16,
+    /// When the client connected, in milliseconds since 1970.
+    pub connected_ms: i64,
+    /// The client's properties, such as product, version and platform; `tls` if it is encrypted. In every protocol,
+    /// `connection_name` is the name that the client has given itself.
+    pub client: BTreeMap<String, String>,
+    /// The number of open AMQP channels.
+    pub channels: usize,
+}
+
+/// A client's connection, with its protocol and its traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClientReport {
     #[serde(flatten)]

@@ -10,7 +10,7 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::channels::{ChannelReport, ConsumerKey};
-use super::clients::ClientReport;
+use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
 use super::queues::QueueStats;
@@ -170,35 +170,6 @@ pub struct NodeState {
     pub files_max: u64,
     /// Why the node does not serve, as `/readyz` says; null while it serves.
     pub not_ready: Option<String>,
-}
-
-/// A client's connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-pub struct ConnectionReport {
-    /// The name of the connection, made of the client's and the node's address.
-    pub name: String,
-    /// The node that the client is connected to.
-    #[schema(value_type = u32)]
-    pub node: NodeId,
-    /// The user that logged in; empty until then.
-    pub user: String,
-    /// The virtual host of the connection; empty in a protocol that has none.
-    pub vhost: String,
-    /// The client's IP address.
-    pub peer_host: String,
-    /// The client's port.
-    pub peer_port: u16,
-    /// The IP address that the client connected to.
-    pub host: String,
-    /// The port that the client connected to.
-    pub port: u16,
-    /// When the client connected, in milliseconds since 1970.
-    pub connected_ms: i64,
-    /// The client's properties, such as product, version and platform; `tls` if it is encrypted. In every protocol,
-    /// `connection_name` is the name that the client has given itself.
-    pub client: BTreeMap<String, String>,
-    /// The number of open AMQP channels.
-    pub channels: usize,
 }
 
 /// The channels of one node, or of several.

@@ -8,10 +8,10 @@ use model::coordinator::{Code, Offset};
 use model::named::Named;
 use model::{GroupId, NodeId, TopicId};
 
-use super::clients::ClientReport;
+use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection};
 use super::digests::NodeDigests;
-use super::questions::{self, Answered, ConnectionReport, NodeState, OffsetLookup, Question, Rebalanced};
+use super::questions::{self, Answered, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
 use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Response, Scanned, Series, Span};

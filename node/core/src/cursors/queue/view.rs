@@ -12,7 +12,7 @@ use crate::base::message::unpacker::Unpacker;
 use crate::base::message::view;
 use crate::cursors::{Cursors, PEEK_MAX};
 use crate::peer::channels::ConsumerKey;
-use crate::peer::questions::ConnectionReport;
+use crate::peer::clients::ConnectionReport;
 use crate::peer::refusal::RemoteError;
 use crate::peer::requests::Cursor;
 use crate::peer::tools::QueueCursorView;
