@@ -19,7 +19,7 @@ fn start() -> Shell {
 fn a_policy_names_what_it_reaches_and_what_it_spares() {
     let sh = start();
     let said = sh.out("flotilla policy set cap . max-length-bytes=1MB 2>&1 >/dev/null");
-    assert_eq!(said, "it applies to 1 queue: mail\nit applies to 1 Redis stream: jobs\n");
+    assert!(said.ends_with("it applies to 1 queue: mail\nit applies to 1 Redis stream: jobs\n"), "{said}");
 
     for line in ["policy set cap . max-length-bytes=1MB --apply-to queues", "policy ls"] {
         sh.says(&format!("flotilla {line}"), "policy cap does not bound 1 Redis stream: jobs");

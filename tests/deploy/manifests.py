@@ -120,7 +120,7 @@ def kubernetes_fits() -> None:
 def alerts_fit() -> None:
     metrics = get(os.environ["FLOTILLA_ADMIN"] + "/metrics")
     exported = set(re.findall(r'^flotilla_findings{.*kind="(\w+)"', metrics, re.M))
-    named = set("|".join(re.findall(r'kind=~?"(.*?)"', (DEPLOY / "alerts.yml").read_text())).split("|"))
+    named = set("|".join(re.findall(r'findings{kind=~?"(.*?)"', (DEPLOY / "alerts.yml").read_text())).split("|"))
     # ReplicasDiffer reads the metric that also names the group and the nodes.
     assert named ^ exported == {"replicas_differ"}, f"a finding lacks its alert, or an alert its finding: {named ^ exported}"
 

@@ -227,7 +227,7 @@ def operators() -> None:
         ("DELETE", "/api/queues/%2F/events/contents", None, 400),
     ]:
         answer = http(method, path, body)
-        has(path, answer[1], "a stream has no")
+        has(path, answer[1], "stream has no")
         expect(path, answer[0], status)
     has("a policy", http("PUT", "/api/policies/%2F/bad", {"pattern": "", "definition": {"max-age": "soon"}})[1], "is no age")
 

@@ -88,7 +88,7 @@ pub fn cells(consumer: &ConsumerStatus) -> Markup {
 /// The cell under the head Reads.
 pub fn log_cell(consumer: &ConsumerStatus) -> Markup {
     let Some(log) = &consumer.log else { return html! { td.faint { (ABSENT) } } };
-    let kind = LogKind::ALL.into_iter().find(|kind| kind.key() == log.kind).unwrap_or(LogKind::Topic);
+    let kind = LogKind::of_key(&log.kind).unwrap_or(LogKind::Topic);
     let address = if kind == LogKind::Topic {
         url("topic", &[("topic", &log.topic)])
     } else {
