@@ -109,7 +109,7 @@ impl Channel {
             let is_safe = outcome.is_ok();
             let is_full = outcome.as_ref().is_err_and(NotConfirmed::is_full);
             let returned = match outcome {
-                Ok(PublishOutcome::Unroutable(content)) if mandatory => Some(content),
+                Ok(PublishOutcome::Unroutable(content)) if mandatory => Some(*content),
                 _ => None,
             };
             Sent { number, bytes, since, is_safe, is_full, returned }

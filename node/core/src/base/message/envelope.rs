@@ -56,7 +56,7 @@ pub fn show_headers(record: &Record, mut show: impl FnMut(&Header) -> bool) -> b
             is_whole &= show(&header);
         }
     }
-    is_whole && amqp.is_table_shown().unwrap_or(!has_facts)
+    is_whole && amqp.has_shown_table().unwrap_or(!has_facts)
 }
 
 /// Calls `field` with each name and value of a record's entry. A record of another protocol begins with the fields

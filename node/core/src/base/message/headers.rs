@@ -56,7 +56,7 @@ impl AmqpHeaders {
     }
 
     /// Whether each entry of the table has come as a header too. `None` for a record without properties.
-    pub(super) fn is_table_shown(self) -> Option<bool> {
+    pub(super) fn has_shown_table(self) -> Option<bool> {
         let properties = self.properties?;
         let mut awaited = self.awaited.unwrap_or_else(|| entries_of(&properties).peekable());
         Some(!self.has_skipped_entry && awaited.next().is_none())

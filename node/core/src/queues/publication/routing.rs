@@ -36,7 +36,7 @@ pub enum PublishOutcome {
     /// A majority of each queue has the message. As in RabbitMQ, a queue that was deleted meanwhile counts too.
     Routed,
     /// No queue and no mailbox got this message.
-    Unroutable(Content),
+    Unroutable(Box<Content>),
 }
 
 /// Why a publish is not confirmed. Some receivers may have the message.
@@ -172,7 +172,7 @@ impl Routing {
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();
                     }
-                    Ok(PublishOutcome::Unroutable(content))
+                    Ok(PublishOutcome::Unroutable(Box::new(content)))
                 }
                 _ => Ok(PublishOutcome::Routed),
             }
