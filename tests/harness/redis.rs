@@ -12,10 +12,17 @@ pub fn cli(address: SocketAddr) -> Command {
     command
 }
 
-/// Sends commands, separated by `;`, over one connection of a [`cli`]. Returns all that it prints.
+/// Sends commands, separated by `;`, over one connection of a [`cli`]. Returns all that it prints, but the time that
+/// it adds to a slow reply, such as `(0.57s)`.
 pub fn send(cli: &mut Command, commands: &str) -> String {
     let output = feed(cli, &format!("{}\n", commands.replace(';', "\n")));
-    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    printed.split_inclusive('\n').filter(|line| !is_duration(line)).collect()
+}
+
+fn is_duration(line: &str) -> bool {
+    let seconds = line.trim_end().strip_prefix('(').and_then(|rest| rest.strip_suffix("s)"));
+    seconds.is_some_and(|seconds| seconds.parse::<f64>().is_ok())
 }
 
 /// Like [`send`], without a login. No command may fail.
