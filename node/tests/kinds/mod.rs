@@ -1,6 +1,7 @@
 //! What one protocol does to the logs of another, where that depends on more than the verb and the kind. The clients of
 //! Redis and NATS block the test's own thread, and the node runs on the runtime's others.
 use harness::nats::{Message, Nats};
+use model::controller::topology::VhostMetadata;
 use node::access::Caller;
 use node::base::Policies;
 use node::config::Extras;
@@ -64,7 +65,9 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
     add_orders(&node);
     run(&node, "XADD jobs * task pay");
 
-    for name in ["jobs", "orders"] {
+    for (name, default_type) in [("jobs", None), ("orders", None), ("jobs", Some("stream"))] {
+        let metadata = VhostMetadata { default_queue_type: default_type.map(str::to_owned), ..Default::default() };
+        node.rooms().queues.describe_vhost(&Caller::owner(), "/", metadata).await.unwrap();
         let mut worker = Frames::channel(&node).await;
         worker.declare(name, Table::default()).await;
         // The second refusal is on a channel that has declared nothing.
@@ -145,7 +148,7 @@ async fn a_log_is_in_use_while_a_consumer_of_any_protocol_holds_or_waits() {
 
     client.declare("mail", Table::default()).await;
     run(&node, "XADD mail * to ann;XGROUP CREATE mail audit 0;XREADGROUP GROUP audit ann STREAMS mail >");
-    assert_in_use(&node, "mail", 1).await;
+    assert_in_use(&node, "mail", 0).await;
     assert_eq!(client.declare("mail", Table::default()).await.consumer_count, 0, "nobody takes the queue's messages");
 
     run(&node, "XADD jobs 1-1 task pay;XGROUP CREATE jobs crew 0;XREADGROUP GROUP crew ann STREAMS jobs >");

@@ -81,7 +81,7 @@ impl Channel {
                 Some(_) => {}
                 None => is_new = true,
             }
-            let wants_stream = rooms.image().has_stream_type(&vhost, &spec);
+            let wants_stream = spec.arguments.queue_type.as_deref() == Some("stream");
             let queue = rooms.queues.declare_queue(&self.session.caller, &vhost, name, spec).await.map_err(refused)?;
             // Publishers declare too, so only a later basic.consume can be refused.
             if queue.is_stream() && !wants_stream {
