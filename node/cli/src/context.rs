@@ -122,20 +122,13 @@ pub fn admin() -> String {
     IN_USE.get().map_or_else(|| DEV.1.to_owned(), |addresses| with_other_nodes(&addresses.admin))
 }
 
-/// The admin addresses of the cluster at `bootstrap`. The context's login must not go to another cluster, nor another
-/// login to the context's.
-pub fn admin_beside(bootstrap: &str) -> String {
+/// The admin addresses that the user has given for the cluster at `bootstrap`. The context's login must not go to
+/// another cluster, nor another login to the context's.
+pub fn admin_beside(bootstrap: &str) -> Option<String> {
     if IN_USE.get().is_some_and(|addresses| addresses.bootstrap == bootstrap) {
-        return admin();
+        return Some(admin());
     }
-    match std::env::var("FLOTILLA_ADMIN") {
-        Ok(list) if !list.is_empty() => list,
-        _ if bootstrap == DEV.0 => DEV.1.to_owned(),
-        _ => {
-            let hosts = bootstrap.split(',').map(|address| address.rsplit_once(':').map_or(address, |(host, _)| host));
-            hosts.collect::<Vec<_>>().join(",")
-        }
-    }
+    std::env::var("FLOTILLA_ADMIN").ok().filter(|list| !list.is_empty())
 }
 
 /// Makes `given`, completed by the context, the login of the process. If the command `is_elsewhere`, at addresses of

@@ -61,8 +61,8 @@ pub struct Options {
     #[command(flatten)]
     bootstrap: Bootstrap,
     // Without a default or a variable, since those must not decide the login of a command that may not need them.
-    /// Admin (HTTP) addresses, for a stream or a bucket [default: the context's, FLOTILLA_ADMIN, or the hosts of
-    /// --bootstrap]
+    /// Admin (HTTP) addresses, for a stream or a bucket [default: the context's, FLOTILLA_ADMIN, or that of a
+    /// node at --bootstrap]
     #[arg(long)]
     admin: Option<String>,
     #[command(flatten)]
@@ -90,7 +90,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let warnings = warnings(&cluster, &expired, soon_ms);
     let mut report = json!({ "time": time, "nodes": nodes, "expired": expired, "left_out": left_out });
     if options.keep_expired {
-        lines.push(("retention", "off: set retention.ms of the topics and offsets.retention.minutes again".to_owned()));
+        let limits = "retention.ms of the topics, max_age of NATS' streams and offsets.retention.minutes";
+        lines.push(("retention", format!("off: set {limits} again")));
     }
 
     if let Some(into) = options.into.filter(|_| !options.dry_run) {

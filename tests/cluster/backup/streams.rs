@@ -1,7 +1,9 @@
 //! A restore has the streams of Redis' and NATS' clients, with their ids, consumers and pending messages.
 
+use std::process::Command;
+
 use harness::nats::{Message, Nats};
-use harness::{Servers, redis};
+use harness::{Servers, binary, redis};
 use serde_json::{Value, json};
 
 use super::{ok, run, started};
@@ -36,7 +38,11 @@ fn a_restore_has_streams_groups_and_pending_entries() {
 
     redis::run(source.nodes[0].redis(), "DEL shop:eu");
     ok(&source, "restore copy --topic shop:eu --dry-run", "");
-    ok(&source, "restore copy --topic shop:eu", "");
+    // The node names its admin port.
+    let mut restore = Command::new(binary());
+    restore.args(["restore", "copy", "--topic", "shop:eu", "--bootstrap", &source.bootstrap()]);
+    let restored = restore.current_dir(source.home.path()).env_remove("FLOTILLA_ADMIN").output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
     assert_goes_on(&source, &shown);
 }
 

@@ -21,6 +21,7 @@ use super::{Client, Error, text};
 
 const TIMEOUT_MS: i32 = 15_000;
 const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 const KINDS_PER_REQUEST: usize = 1_000;
 
 /// One change of a topic's configuration.
@@ -206,6 +207,19 @@ impl Client {
             }
         }
         Ok(kinds)
+    }
+
+    /// The value of one config on any one node; `None` if that node lacks the key.
+    pub async fn broker_config(&self, key: &str) -> Result<Option<String>, Error> {
+        let resource = DescribeConfigsResource {
+            resource_type: BROKER,
+            configuration_keys: Some(vec![text(key)]),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response = self.any().await?.call(&request).await?;
+        let mut configs = response.results.into_iter().flat_map(|result| result.configs);
+        Ok(configs.find_map(|config| config.value).map(|value| value.to_string()))
     }
 
     /// A topic's configuration, all keys.

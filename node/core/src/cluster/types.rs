@@ -1,6 +1,9 @@
 //! What the cluster reports about its nodes, Raft groups and replicas. Plain data.
 use model::ids::{GroupId, NodeId, PartitionIndex};
 
+/// The config under which Kafka's DescribeConfigs gives the node's admin address, to a request for nothing else.
+pub const ADMIN_ADDRESS_CONFIG: &str = "flotilla.admin.address";
+
 /// Which address of a node is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {

@@ -5,6 +5,7 @@ use model::controller::security::Resource;
 use model::controller::topology::LogKind;
 use model::controller::{ConfigResource, Described, Image};
 use node_core::access::DescribeConfigs;
+use node_core::cluster::{ADMIN_ADDRESS_CONFIG, ListenerKind};
 use wire::kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
@@ -30,7 +31,8 @@ pub(crate) async fn answer(call: Call, request: DescribeConfigsRequest) -> Descr
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {
             BROKER_LOGGER => loggers::describe(&call, asked.resource_name.as_str()),
-            _ if asks_for_kind(&asked) => kind(&call, &image, &asked),
+            _ if asks_only_for(&asked, LogKind::CONFIG) => kind(&call, &image, &asked),
+            _ if asks_only_for(&asked, ADMIN_ADDRESS_CONFIG) => Ok(admin_address(&call)),
             _ => find(&call, &image, &statics, &asked).map(|described| entries(described, detail)),
         };
         result(asked, found)
@@ -38,8 +40,23 @@ pub(crate) async fn answer(call: Call, request: DescribeConfigsRequest) -> Descr
     DescribeConfigsResponse { results: request.resources.into_iter().map(describe).collect(), ..Default::default() }
 }
 
-fn asks_for_kind(asked: &DescribeConfigsResource) -> bool {
-    matches!(asked.configuration_keys.as_deref(), Some([key]) if key.as_str() == LogKind::CONFIG)
+fn asks_only_for(asked: &DescribeConfigsResource, name: &str) -> bool {
+    matches!(asked.configuration_keys.as_deref(), Some([key]) if key.as_str() == name)
+}
+
+fn read_only(name: &'static str, value: Str) -> DescribeConfigsResourceResult {
+    let name = Str::from_static(name);
+    DescribeConfigsResourceResult { name, value: Some(value), read_only: true, ..Default::default() }
+}
+
+/// Needs no right, as the addresses in Metadata need none.
+fn admin_address(call: &Call) -> Vec<DescribeConfigsResourceResult> {
+    let rooms = call.rooms();
+    let found = rooms.cluster.node_address(rooms.node_id(), ListenerKind::Admin, call.client.via);
+    let address = |(host, port): (String, u16)| {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    Vec::from_iter(found.map(|found| read_only(ADMIN_ADDRESS_CONFIG, Str::from(address(found)))))
 }
 
 /// The kind belongs to a topic's description, so the right to list the topic is enough. It is never among all configs,
@@ -56,12 +73,7 @@ fn kind(
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
     let topic = image.topic(&name).ok_or_else(|| unknown_topic(&name))?;
-    Ok(vec![DescribeConfigsResourceResult {
-        name: Str::from_static(LogKind::CONFIG),
-        value: Some(Str::from_static(image.kind_of(topic).key())),
-        read_only: true,
-        ..Default::default()
-    }])
+    Ok(vec![read_only(LogKind::CONFIG, Str::from_static(image.kind_of(topic).key()))])
 }
 
 fn find<'a>(

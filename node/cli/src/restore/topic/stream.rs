@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
 use model::controller::topology::{LogKind, topic_name};
+use node_core::cluster::ADMIN_ADDRESS_CONFIG;
 use node_core::cursors::LoadStep;
 use node_core::queues::{RestorePlan, RestoreRequest, StreamDeclaration};
 use raft::backup::Replay;
@@ -24,6 +25,7 @@ use crate::client::ConfigChange;
 use crate::{client_of, context, credentials, output, post, terminal};
 
 const ROUTE: &str = "/v1/restores";
+const OLDER_NODE: &str = "the node runs an older version";
 /// A step becomes one entry, which a reader reads whole. These are the sizes that compaction writes.
 const STEP_BYTES: usize = 256 << 10;
 const STEP_BATCHES: usize = 512;
@@ -35,13 +37,22 @@ type SavedLog = Replay<BufReader<File>>;
 
 /// Returns false, after a warning and without any change, if the cluster can take the records only as a topic.
 pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> anyhow::Result<bool> {
-    let admin = &options.admin.clone().unwrap_or_else(|| context::admin_beside(&options.bootstrap.bootstrap));
     let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
     let mut log = saved.folder.replay(group)?;
     ensure!(!log.machine().stream().is_loading(), "{} was itself being restored: use another backup", old.name);
 
     let client = client_of(&options.bootstrap.bootstrap);
     let cluster_id = client.metadata(Some(&[]), false).await?.cluster_id;
+    let admin = &match options.admin.clone().or_else(|| context::admin_beside(&options.bootstrap.bootstrap)) {
+        Some(given) => given,
+        None => match client.broker_config(ADMIN_ADDRESS_CONFIG).await? {
+            Some(told) => told,
+            None => {
+                warn_of_topic(&old, OLDER_NODE);
+                return Ok(false);
+            }
+        },
+    };
     let mut request = RestoreRequest {
         cluster_id: cluster_id.map(|id| id.as_str().to_owned()).unwrap_or_default(),
         stream: wanted(options, &old),
@@ -117,7 +128,7 @@ async fn preview(
         Err(error) => format!("{error:#}; --admin names the admin port"),
         Ok(response) => match (response.json(), response.status) {
             (Ok(plan), _) => return Ok(Some(plan)),
-            (Err(_), 404) => "the node runs an older version".to_owned(),
+            (Err(_), 404) => OLDER_NODE.to_owned(),
             (Err(error), 401 | 403 | 412) => format!("{error:#}"),
             (Err(error), 409) => bail!(
                 "{error:#}: choose a free name with --as NAME, or delete what an interrupted restore has left with \
@@ -127,9 +138,13 @@ async fn preview(
             (Err(error), _) => return Err(error.context(format!("{} cannot be created", request.stream.name))),
         },
     };
+    warn_of_topic(old, &why);
+    Ok(None)
+}
+
+fn warn_of_topic(old: &StreamDeclaration, why: &str) {
     let lost = if old.rules.is_some() { "sequences, config and consumers" } else { "ids and groups" };
     output::warn(format!("{} {} returns as a plain topic, without its {lost}: {why}", old.kind(), old.name));
-    Ok(None)
 }
 
 /// Says before the first record what will differ from the stream in the backup.
