@@ -167,7 +167,8 @@ async fn create_queue(request: &Request) -> Result<Step> {
 async fn delete_queue(request: &Request) -> Result<Step> {
     let queue = request.authorize(Configure, request.queue()?)?;
     if !request.is_confirmed() {
-        let counts = request.rooms.queues.cursors().queue_stats(&queue).await.map(|stats| stats.counts);
+        let stats = request.rooms.queues.cursors().stats_with_all_consumers(&queue).await;
+        let counts = stats.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings, for good." }
             @if let Some(counts) = counts {

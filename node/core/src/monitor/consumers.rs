@@ -97,11 +97,11 @@ impl Monitor {
         if let Some(topic) = only {
             let queue = self.image().queue_of_topic(topic.id).filter(|queue| queue.kind() == LogKind::Queue).cloned();
             let Some(queue) = queue else { return Vec::new() };
-            let stats = cursors.stats_of_leaders(Some(queue.partition_group)).await.into_values().next();
+            let stats = cursors.queue_stats(&queue).await;
             return vec![(queue, stats)];
         }
 
-        let all_stats = cursors.stats_of_leaders(None).await;
+        let all_stats = cursors.stats_of_leaders().await;
         let image = self.image();
         let all = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let queues = all.filter(|queue| queue.kind() == LogKind::Queue);

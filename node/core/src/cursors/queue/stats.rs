@@ -16,22 +16,33 @@ use crate::peer::questions::Channels;
 use crate::peer::requests;
 
 impl Cursors {
-    /// All queues of the cluster whose leader answers, with their consumers of every kind.
+    /// All queues of the cluster whose leader answers. A stream has its consumers of every kind, and an ordinary queue
+    /// those that take its messages, by which programs scale their workers.
     pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
-        let (mut all, others) = tokio::join!(self.stats_of_leaders(None), self.other_consumers(None));
-        for log in others {
+        let (mut all, others) = tokio::join!(self.stats_of_leaders(), self.other_consumers(None));
+        let streams = self.image().settings.sections.streams.clone();
+        for log in others.into_iter().filter(|log| streams.contains_key(&log.0)) {
             all.entry(log).and_modify(|stats| stats.counts.consumers += 1);
         }
         all
     }
 
-    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages; of all, or of one.
-    pub(crate) async fn stats_of_leaders(&self, only: Option<GroupId>) -> BTreeMap<GroupId, QueueStats> {
-        self.ask_all(requests::Queues { only }).await.into_iter().flatten().collect()
+    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages.
+    pub(crate) async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
+        self.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }
 
-    /// One queue with its consumers of every kind, if its leader answers.
+    /// One queue of [`Self::all_queue_stats`].
     pub async fn queue_stats(&self, queue: &Queue) -> Option<QueueStats> {
+        if queue.is_stream() {
+            return self.stats_with_all_consumers(queue).await;
+        }
+        let group = queue.partition_group;
+        Some(self.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
+    }
+
+    /// With every consumer that the queue's deletion would hit.
+    pub async fn stats_with_all_consumers(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
         let asked = self.ask_leader(group, requests::Queues { only: Some(group) });
         let (led, others) = tokio::join!(asked, Box::pin(self.other_consumers(Some(group))));
