@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use model::controller::topology::Queue;
+use model::controller::topology::{LogKind, Queue};
 use model::exchange::Destination;
 use node_core::access::Read;
 use node_core::monitor::ChartTarget;
@@ -295,7 +295,12 @@ pub fn settings(report: &QueueReport) -> Markup {
     }
 
     all.push(("policy".to_owned(), optional(report.policy.clone())));
-    for (owner, values) in [(ArgumentsOf::Policy, &report.policy_definition), (ArgumentsOf::Queue, &report.arguments)] {
+    let mut given = vec![(ArgumentsOf::Policy, &report.policy_definition)];
+    // Redis' clients give no arguments.
+    if report.known_kind() != Some(LogKind::RedisStream) {
+        given.push((ArgumentsOf::Queue, &report.arguments));
+    }
+    for (owner, values) in given {
         all.extend(values.iter().map(|(name, value)| (name.clone(), argument(owner, name, value))));
     }
     card("Settings", fields(&all))
