@@ -3,13 +3,14 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use harness::Server;
+use harness::{Server, Servers};
 use serde_json::{Value, json};
 
 use crate::amqp::{self, Amqp};
 use crate::curl::Who;
+use crate::kafka::Kafka;
 use crate::site::{Site, password_of};
-use crate::{PATIENCE, assert_has, kafka};
+use crate::{PATIENCE, assert_has, kafka, nats};
 
 /// RabbitMQ's hash of the password `test12`.
 pub const HASH: &str = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
@@ -134,6 +135,41 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
         assert!(audit.lines().any(|line| parts.iter().all(|part| line.contains(part))), "no {parts:?} in:\n{audit}");
     }
     assert!(audit.ends_with(&node.said(silenced_at)), "nothing else is logged:\n{}", node.said(silenced_at));
+}
+
+#[test]
+fn disconnecting_a_user_ends_its_connections_at_every_door_and_leaves_its_rights() {
+    let mut site = Site { servers: Servers::new(1, &[]).with_nats().with_redis() };
+    site.restart();
+    let node = site.node();
+    site.add_user("ann", "viewer");
+    site.add_user("bob", "admin");
+    for setup in ["topic create orders -p 1", "acl allow ann read --topic orders", "user grant ann", "acl mode closed"]
+    {
+        site.ok(&format!("{setup} --user bob"));
+    }
+
+    let at_amqp = Amqp::enter(node.amqp(), "ann", "/").unwrap();
+    let mut at_nats = nats::enter(node, "ann").unwrap();
+    let [mut at_kafka, mut of_bob] = ["ann", "bob"].map(|name| Kafka::log_in(node.kafka(), name));
+    let mut at_redis = TcpStream::connect(node.redis()).unwrap();
+    at_redis.set_read_timeout(Some(PATIENCE)).unwrap();
+    at_redis.write_all(b"AUTH ann password-of-ann\r\n").unwrap();
+    at_redis.read_exact(&mut [0; b"+OK\r\n".len()]).unwrap();
+    let mut tail = tail_of_ann(&site, node);
+
+    assert_has(&site.ok("user disconnect ann --user bob"), "disconnected ann");
+    assert_has(&at_amqp.end(), "an administrator has disconnected this user");
+    assert!(at_nats.receive().is_err_and(|why| why != nats::REVOKED), "nats.py would not come back");
+    assert!(at_kafka.receive().is_none());
+    at_redis.read_to_end(&mut Vec::new()).expect("the node closes the socket");
+    tail.read_to_end(&mut Vec::new()).expect("the tail ends");
+
+    assert!(!of_bob.keys().is_empty());
+    Amqp::enter(node.amqp(), "ann", "/").unwrap();
+    assert_has(&site.ok("topic consume orders -e --start earliest --user ann"), "before the removal");
+    assert_has(&site.fails("user disconnect nobody --user bob"), "there is no user 'nobody'");
+    assert_has(&site.audit(), "disconnect user 'ann'");
 }
 
 /// The console's stream of the new records of `orders`, once it has shown one of bob's.

@@ -5,6 +5,7 @@
 
 use super::Level::{self, V1, V3, V4, V5};
 use crate::command::Tag;
+use crate::controller::security::SecurityChange;
 use crate::controller::topology::{AppliesTo, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
 use crate::coordinator;
@@ -49,12 +50,34 @@ impl controller::Command {
             Self::Upgrade(_) => V1,
             // The founders' data folders are at the level already, so they refuse the nodes of older builds.
             Self::Begin(_) => V1,
-            Self::Secure(_) | Self::SwitchStreams(_) => V4,
+            Self::SwitchStreams(_) => V4,
+            Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),
             Self::Operate(operate) => operate.level(),
             Self::Topology(command) => command.change.level(),
+        }
+    }
+}
+
+impl SecurityChange {
+    fn level(&self) -> Level {
+        match self {
+            Self::PutUser(_)
+            | Self::RemoveUser(_)
+            | Self::SetKeys { .. }
+            | Self::FirstAuthority(_)
+            | Self::NextAuthority(_)
+            | Self::SwitchAuthority(_)
+            | Self::RequireTls(_)
+            | Self::RequireLogin(_)
+            | Self::Authorize(_)
+            | Self::AddAcl(_)
+            | Self::RemoveAcl(_)
+            | Self::PutGrant(_)
+            | Self::RemoveGrant(_) => V4,
+            Self::Disconnect(_) => V5,
         }
     }
 }

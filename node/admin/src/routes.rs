@@ -212,6 +212,7 @@ fn administering() -> Group {
         .routes(routes!(grants::remove))
         .routes(routes!(users::add))
         .routes(routes!(users::change))
+        .routes(routes!(users::disconnect))
         .routes(routes!(users::remove))
         .routes(routes!(users::adopt))
         .routes(routes!(security::init))

@@ -113,6 +113,19 @@ pub async fn remove(
     make(&rooms, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
 }
 
+/// Ends a user's connections, on all nodes and in all protocols; its clients may log in again
+#[utoipa::path(post, path = "/v1/users/{user}/disconnect", tag = "security", operation_id = "disconnect_user",
+    params(("user" = String, Path, description = "The name of the user")),
+    responses((status = 200, description = "The nodes end the connections", body = Changed),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn disconnect(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(name): InPath<String>,
+) -> Result<Json<Changed>, Problem> {
+    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::Disconnect(name)).await? }))
+}
+
 /// Copies the users of this node's amqp.users into the cluster, as operators with every grant
 #[utoipa::path(post, path = "/v1/login/adopt", tag = "security", operation_id = "adopt_users",
     responses((status = 200, description = "The names of the users that the cluster lacked", body = Vec<String>),

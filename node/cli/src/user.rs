@@ -52,7 +52,7 @@ enum Verb {
         #[arg(long, conflicts_with = "password_stdin")]
         no_password: bool,
     },
-    /// Give a user a new password; its open connections stay
+    /// Give a user a new password; its open connections stay until `user disconnect`
     #[command(after_help = "Examples:\n  flotilla user passwd billing")]
     Passwd {
         /// User name
@@ -60,6 +60,12 @@ enum Verb {
         /// Read the password from standard input
         #[arg(long)]
         password_stdin: bool,
+    },
+    /// End all connections of a user; its clients must log in again
+    #[command(after_help = "Examples:\n  flotilla user disconnect billing")]
+    Disconnect {
+        /// User name
+        name: String,
     },
     /// Change the role of a user
     #[command(after_help = "Examples:\n  flotilla user role prometheus viewer")]
@@ -149,23 +155,17 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let changed = post(address, &path(&name), &json!({ "password": password })).await?;
             report(format, &name, "changed", &changed.json()?, Some(password).filter(|_| !password_stdin))?;
         }
+        Verb::Disconnect { name } => {
+            let changed = post(address, &format!("{}/disconnect", path(&name)), &json!({})).await?;
+            say(format, &changed.json()?, &format!("disconnected {name}"))?;
+        }
         Verb::Role { name, role } => {
             let changed = post(address, &path(&name), &json!({ "role": role })).await?;
             report(format, &name, "changed", &changed.json()?, None)?;
         }
         Verb::Grant { place: Place { name, vhost, exchange }, configure, write, read } => {
-            let takes_any_name = vhost == "/" && configure.as_deref() == Some(Grant::EVERYTHING);
-            let grant = GrantEntry { user: name.clone(), vhost: Some(vhost), exchange, configure, write, read };
-            say(
-                format,
-                &post(address, "/v1/grants", &json!(grant)).await?.json()?,
-                &format!("set the grant of {name}"),
-            )?;
-            if takes_any_name {
-                warn(format!(
-                    "{name} can declare a queue under the name of a topic that does not exist yet, and so owns it"
-                ));
-            }
+            let entry = GrantEntry { user: name, vhost: Some(vhost), exchange, configure, write, read };
+            grant(address, format, &entry).await?;
         }
         Verb::Revoke(Place { name, vhost, exchange }) => {
             let grant = json!({ "user": name, "vhost": vhost, "exchange": exchange });
@@ -207,6 +207,15 @@ async fn ls(address: &str, format: Format) -> anyhow::Result<()> {
         };
         table(["USER", "ROLE", "LOGS IN BY"], &users.iter().map(row).collect::<Vec<_>>())
     })
+}
+
+async fn grant(address: &str, format: Format, entry: &GrantEntry) -> anyhow::Result<()> {
+    let name = &entry.user;
+    say(format, &post(address, "/v1/grants", &json!(entry)).await?.json()?, &format!("set the grant of {name}"))?;
+    if entry.vhost.as_deref() == Some("/") && entry.configure.as_deref() == Some(Grant::EVERYTHING) {
+        warn(format!("{name} can declare a queue under the name of a topic that does not exist yet, and so owns it"));
+    }
+    Ok(())
 }
 
 fn new_password(is_on_stdin: bool) -> anyhow::Result<String> {

@@ -62,6 +62,8 @@ pub enum AccessError {
     WrongToken,
     #[error("the user was removed")]
     UserRemoved,
+    #[error("an administrator has disconnected this user: log in again")]
+    Disconnected,
     #[error("this needs a user with the role {}", .0.name())]
     Role(Role),
     /// Never final: the client should try again, or try another node.
@@ -73,7 +75,9 @@ impl AccessError {
     /// The status of every page of the admin port, the console's too.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::LoginRequired | Self::WrongLogin | Self::WrongToken | Self::UserRemoved => StatusCode::UNAUTHORIZED,
+            Self::LoginRequired | Self::WrongLogin | Self::WrongToken | Self::UserRemoved | Self::Disconnected => {
+                StatusCode::UNAUTHORIZED
+            }
             Self::TlsRequired | Self::Role(_) => StatusCode::FORBIDDEN,
             Self::Unsure => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -168,14 +172,18 @@ impl Access {
     /// Whether `caller` may be served now. Logs nothing.
     ///
     /// # Errors
-    /// `TlsRequired`, `LoginRequired` or `UserRemoved`.
+    /// `TlsRequired`, `LoginRequired`, `UserRemoved` or `Disconnected`.
     pub fn admits(&self, caller: &Caller) -> Result<(), AccessError> {
         self.admits_transport(caller)?;
         match &caller.principal {
             Principal::Anonymous | Principal::Configured(_) if self.switches().requires_login() => {
                 Err(AccessError::LoginRequired)
             }
-            Principal::User { .. } if self.user(caller).is_none() => Err(AccessError::UserRemoved),
+            Principal::User { name, id } => match self.image.borrow().security().users.get(name) {
+                None => Err(AccessError::UserRemoved),
+                Some(user) if user.id != *id => Err(AccessError::Disconnected),
+                Some(_) => Ok(()),
+            },
             _ => Ok(()),
         }
     }

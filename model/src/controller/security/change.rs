@@ -34,6 +34,8 @@ pub enum SecurityChange {
     /// Takes the place of the grant that is there.
     PutGrant(Grant),
     RemoveGrant(GrantPlace),
+    /// Ends the user's logins, by giving it a new id.
+    Disconnect(String),
 }
 
 /// What is left out stays as it is.
@@ -84,6 +86,7 @@ impl fmt::Display for SecurityChange {
             Self::RemoveAcl(acl) => write!(f, "remove the ACL to {acl}"),
             Self::PutGrant(grant) => write!(f, "set the grant of {grant}"),
             Self::RemoveGrant(place) => write!(f, "remove the grant of {place}"),
+            Self::Disconnect(name) => write!(f, "disconnect user '{name}'"),
         }
     }
 }
@@ -126,6 +129,9 @@ impl Security {
                 if !self.rules.remove_grants(|other| *other == place) {
                     return Err(Error::new(Code::ResourceNotFound, format!("there is no grant of {place}")));
                 }
+            }
+            SecurityChange::Disconnect(name) => {
+                Arc::make_mut(self.users.get_mut(&name).ok_or_else(|| no_user(&name))?).id = self.changes + 1;
             }
         }
         self.changes += 1;

@@ -11,7 +11,7 @@ use crate::named::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The number of the change that created the user. A user who is removed and added again is another one.
+    /// The number of the change that created or last disconnected the user. A login holds for one id.
     pub id: u64,
     /// RabbitMQ's tags, and `operator`, in the order given. Unknown ones are kept, and mean nothing.
     #[serde(default, skip_serializing_if = "is_default")]
