@@ -51,6 +51,10 @@ fn the_commands_of_acl_missing_allow_what_was_watched_and_nothing_else() {
     assert_has(&site.fails(&format!("acl check app describe --group unwatched {OWNER}")), "no ACL allows it");
     assert_has(&site.as_owner("acl check app describe --group .*"), "allowed: an ACL says");
     assert_has(&site.audit(), "describe group 'unwatched'; no ACL allows it");
+    Kafka::log_in(node.kafka(), "app").ask("3 v4 3 first second third 0b");
+    for topic in ["first", "second", "third"] {
+        assert_has(&site.audit(), &format!("describe topic '{topic}'; no ACL allows it"));
+    }
 
     site.as_owner("acl mode watch");
     assert!(finds_group("unwatched") && declares("unwatched"));

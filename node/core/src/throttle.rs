@@ -36,6 +36,18 @@ impl Throttle {
         subjects.insert(subject.to_owned(), now);
         Some(1)
     }
+
+    /// Like [`Self::count`], with a line for each `detail`. Clients choose details, so those may take only half of the
+    /// room; further ones count as repeats of their subject.
+    pub fn count_by_detail(&self, subject: &str, detail: &str) -> Option<u64> {
+        let detailed = format!("{subject} {detail}");
+        let has_room = {
+            let subjects = self.0.lock();
+            let recent = subjects.values().filter(|logged| logged.at.elapsed() < EVERY);
+            subjects.contains_key(&detailed) || recent.count() < SUBJECTS_MAX / 2
+        };
+        self.count(if has_room { &detailed } else { subject })
+    }
 }
 
 #[cfg(test)]
@@ -49,5 +61,14 @@ mod tests {
         tokio::time::advance(EVERY).await;
         assert_eq!(throttle.count("a"), Some(3));
         assert_eq!((0..1_000).filter_map(|number| throttle.count(&number.to_string())).count(), SUBJECTS_MAX - 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_detail_gets_a_line_and_many_crowd_out_no_other_subject() {
+        let throttle = Throttle::default();
+        assert_eq!(["x", "y", "x"].map(|detail| throttle.count_by_detail("a", detail)), [Some(1), Some(1), None]);
+        let lines = (0..1_000).filter_map(|number| throttle.count_by_detail("a", &number.to_string())).count();
+        assert_eq!(lines, SUBJECTS_MAX / 2 - 1);
+        assert_eq!(throttle.count_by_detail("b", "x"), Some(1));
     }
 }
