@@ -105,6 +105,10 @@ impl Amqp {
         // channel.open and confirm.select.
         self.call(1, &[&[0, 20, 0, 10, 0]])?;
         self.call(1, &[&[0, 85, 0, 10, 0]])?;
+        if words[0] == "basic.consume" {
+            // basic.qos, since a stream takes no consumer without a prefetch count.
+            self.call(1, &[&[0, 60, 0, 10, 0, 0, 0, 0, 0, 100, 0]])?;
+        }
         self.send(METHOD, 1, &[&[0, class, 0, method, 0, 0], &names, &rest.concat()]);
         if words[0] == "basic.publish" {
             let body = body.first().map_or("x", |(_, body)| body).as_bytes();

@@ -9,6 +9,7 @@ mod curl;
 mod disaster;
 mod flood;
 mod kafka;
+mod kinds;
 mod nats;
 mod redis;
 mod revoking;

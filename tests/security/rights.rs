@@ -15,7 +15,7 @@ use crate::site::{Site, password_of, printed};
 use crate::{nats, redis, until};
 
 /// The body of the table's messages. No refusal may show it.
-const MESSAGE: &str = "classified";
+pub const MESSAGE: &str = "classified";
 /// The roles that a user takes in turn, unless its name begins with a role.
 const TURNS: [&str; 3] = ["none", "management", "operator"];
 const FIXED_ROLES: [&str; 5] = ["management", "policymaker", "viewer", "operator", "admin"];
@@ -34,10 +34,10 @@ struct Case {
 }
 
 /// What a door has answered. A failure for another reason is neither served nor refused.
-struct Outcome {
-    is_served: bool,
-    is_refused: bool,
-    text: String,
+pub struct Outcome {
+    pub is_served: bool,
+    pub is_refused: bool,
+    pub text: String,
 }
 
 fn cases() -> Vec<Case> {
@@ -48,21 +48,14 @@ fn cases() -> Vec<Case> {
             heading = line.trim_matches(['[', ']']);
             continue;
         }
-        let (allowed, refused) = heading.split_once('/').unwrap_or(("admin", ""));
-        let mut columns = line.split(" |").map(str::trim);
-        let (door, request) = columns.next().and_then(|first| first.split_once(' ')).expect("a door and a request");
-        let [allowed, refused] = [allowed, refused].map(|users| users.split_whitespace().collect());
-        cases.push(Case {
-            line,
-            is_setup: heading == "setup",
-            allowed,
-            refused,
-            door,
-            request,
-            notes: columns.collect(),
-        });
+        cases.push(Case::new(heading, line));
     }
     cases
+}
+
+/// Sends a line in the words of `rights.txt`, for a door other than the console.
+pub fn send_as(site: &Site, user: &str, line: &'static str) -> Outcome {
+    Case::new("", line).send(site, user).remove(0)
 }
 
 #[test]
@@ -139,6 +132,14 @@ fn is_route_of(row: &Row, call: &Call) -> bool {
 }
 
 impl Case {
+    fn new(heading: &'static str, line: &'static str) -> Self {
+        let (allowed, refused) = heading.split_once('/').unwrap_or(("admin", ""));
+        let mut columns = line.split(" |").map(str::trim);
+        let (door, request) = columns.next().and_then(|first| first.split_once(' ')).expect("a door and a request");
+        let [allowed, refused] = [allowed, refused].map(|users| users.split_whitespace().collect());
+        Self { line, is_setup: heading == "setup", allowed, refused, door, request, notes: columns.collect() }
+    }
+
     fn role(&self) -> &'static str {
         match self.door {
             "kafka" | "amqp" | "redis" | "nats" => "none",
@@ -150,6 +151,10 @@ impl Case {
     /// The rest of the column that begins with `word`.
     fn note(&self, word: &str) -> Option<&'static str> {
         self.notes.iter().find_map(|note| note.strip_prefix(word)).map(str::trim)
+    }
+
+    fn vhost(&self) -> &'static str {
+        self.note("vhost").unwrap_or("/")
     }
 
     /// Returns the wrong answers. The refused users go first, so that they meet what the allowed ones then change.
@@ -208,7 +213,7 @@ impl Case {
 
     fn by_amqp(&self, site: &Site, user: &str) -> Outcome {
         let vhost = self.request.strip_prefix("connection.open ");
-        let answer = Amqp::enter(site.node().amqp(), user, vhost.unwrap_or("/"))
+        let answer = Amqp::enter(site.node().amqp(), user, vhost.unwrap_or(self.vhost()))
             .and_then(|mut client| if vhost.is_some() { Ok(Vec::new()) } else { client.run(self.request) });
         let text = answer.clone().err().unwrap_or_default();
         let code = if vhost.is_some() { "530" } else { "403" };
@@ -247,7 +252,7 @@ impl Case {
 
     fn hear_from_nats(&self, site: &Site, user: &str) -> Result<Vec<Message>, String> {
         let (verb, rest) = self.request.split_once(' ').expect("a verb and its words");
-        let vhost = if verb == "CONNECT" { rest } else { "/" };
+        let vhost = if verb == "CONNECT" { rest } else { self.vhost() };
         let mut client = nats::enter(site.node(), &format!("{vhost}:{user}"))?;
 
         let (subject, body) = rest.split_once(' ').unwrap_or((rest, ""));
