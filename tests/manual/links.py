@@ -20,7 +20,8 @@ def files() -> Iterator[Path]:
 
 def pages() -> list[Path]:
     """The pages of the manual."""
-    return [REPOSITORY / "README.md", REPOSITORY / "ARCHITECTURE.md", *sorted(REPOSITORY.glob("docs/*.md"))]
+    at_the_top = [REPOSITORY / name for name in ("README.md", "ARCHITECTURE.md", "SECURITY.md")]
+    return [*at_the_top, *sorted(REPOSITORY.glob("docs/*.md"))]
 
 
 def prose(page: Path) -> str:

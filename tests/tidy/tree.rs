@@ -16,6 +16,7 @@ const ROOT: &[&str] = &[
     "LICENSE",
     "Makefile",
     "README.md",
+    "SECURITY.md",
     "clippy.toml",
     "deny.toml",
     "deploy",
