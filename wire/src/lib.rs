@@ -49,6 +49,8 @@ mod codes;
 pub mod compression;
 #[cfg(feature = "kafka")]
 mod error;
+#[cfg(test)]
+mod framing_tests;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 pub mod nats;

@@ -1,10 +1,13 @@
 //! NATS' client protocol: the operations that clients send, the messages that they get, and blocks of headers.
-//! Invariant: an operation borrows from its input, and nothing is allocated for it.
+//! Invariants: an operation borrows from its input, and nothing is allocated for it; no text that is given to an
+//! encoder ends its word or its line.
 
 mod headers;
 mod operation;
 #[cfg(test)]
 mod tests;
+
+use std::borrow::Cow;
 
 pub use headers::{Headers, fields};
 pub use operation::{Error, LINE_BYTES_MAX, Next, Operation, next};
@@ -36,11 +39,10 @@ impl Message<'_> {
     /// Writes the message as MSG or HMSG for the subscription `sid`.
     pub fn put(&self, out: &mut Vec<u8>, sid: &str) {
         out.extend_from_slice(if self.headers.is_empty() { b"MSG " } else { b"HMSG " });
-        for word in [self.subject, sid, self.reply] {
-            if !word.is_empty() {
-                out.extend_from_slice(word.as_bytes());
-                out.push(b' ');
-            }
+        put_word(out, self.subject);
+        put_word(out, sid);
+        if !self.reply.is_empty() {
+            put_word(out, self.reply);
         }
         if !self.headers.is_empty() {
             put_number(out, self.headers.len());
@@ -53,6 +55,45 @@ impl Message<'_> {
         out.extend_from_slice(self.payload);
         out.extend_from_slice(b"\r\n");
     }
+}
+
+/// The line INFO. JSON has line breaks only where a blank means the same.
+#[must_use]
+pub fn info_line(json: &str) -> String {
+    format!("INFO {}\r\n", json.replace(['\r', '\n'], " "))
+}
+
+/// The line -ERR. Line breaks in the text become blanks.
+#[must_use]
+pub fn error_line(why: &str) -> String {
+    format!("-ERR '{}'\r\n", why.replace(['\r', '\n'], " "))
+}
+
+/// Whether every client reads the text as one word of a line.
+#[must_use]
+pub fn is_word(text: &str) -> bool {
+    // Without an early exit, the compiler compares many bytes at once.
+    !text.is_empty() && text.bytes().filter(|byte| ends_word(char::from(*byte))).count() == 0
+}
+
+/// The text as one word: `_` stands for each blank or line break, and for an empty text.
+#[must_use]
+pub fn word(text: &str) -> Cow<'_, str> {
+    match text {
+        _ if is_word(text) => text.into(),
+        "" => "_".into(),
+        _ => text.replace(ends_word, "_").into(),
+    }
+}
+
+/// nats.py also ends a word at a vertical tab and at a form feed.
+fn ends_word(letter: char) -> bool {
+    matches!(letter, ' ' | '\t'..='\r')
+}
+
+fn put_word(out: &mut Vec<u8>, text: &str) {
+    out.extend_from_slice(word(text).as_bytes());
+    out.push(b' ');
 }
 
 /// Faster than the formatter, which would cost a small message as much as all the rest.

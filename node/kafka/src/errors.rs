@@ -26,8 +26,10 @@ impl KafkaError {
         refusal.map_or(ErrorCode::None, |refusal| refusal.code).code()
     }
 
+    /// A message may quote a name that fills a whole string, so it is cut to what a string holds.
     pub(super) fn text(&self) -> Option<Str> {
-        self.message.clone().map(Str::from)
+        let message = self.message.as_deref()?;
+        Some(Str::from(message[..message.floor_char_boundary(i16::MAX as usize)].to_owned()))
     }
 }
 
@@ -125,6 +127,12 @@ mod tests {
     use bytes::Bytes;
     use node_core::base::Leader;
     use wire::compression::Compression;
+
+    #[test]
+    fn a_message_fits_into_a_string() {
+        let refusal = KafkaError::new(ErrorCode::InvalidTopic, "ü".repeat(20_000));
+        assert_eq!(refusal.text().map(|text| text.as_str().len()), Some(32_766));
+    }
 
     #[test]
     fn a_damaged_batch_is_corrupt_and_a_truncated_one_is_an_invalid_record() {

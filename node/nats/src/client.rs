@@ -10,11 +10,11 @@ use node_core::subjects::{BoundStream, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
-use wire::nats::{Headers, Message};
+use wire::nats::{Headers, Message, error_line};
 
 use super::Shared;
 use super::consumer::Consumer;
-use super::login::{Options, error_line};
+use super::login::Options;
 use super::stream::StreamConfig;
 
 /// The requests and takes of one client that run at a time, since each may hold a page.

@@ -13,11 +13,12 @@ use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
+use wire::nats::error_line;
 
 use super::client::Client;
 use super::info::{Greeting, Situation};
 use super::input::Input;
-use super::login::{LoggedIn, error_line, log_in};
+use super::login::{LoggedIn, log_in};
 use super::{LISTENER, Shared};
 
 /// The clients of a drained node are closed one by one within this time, so that they do not all arrive at once.

@@ -1,6 +1,7 @@
 //! Takes a consumer's messages and sends them to an inbox, for pulls and pushes alike. The cursor's leader knows what
 //! is pending and when it is due; a flow remembers only what its heartbeats say.
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,10 @@ impl Flow<'_> {
             self.client.session.authorize_key(Read, Some(self.inbox.subject()))?;
         }
         Ok(self.client.session.access().authorize(&self.client.session.caller, Read, self.cursor.clone())?)
+    }
+
+    pub fn stream_name(&self) -> Cow<'_, str> {
+        self.client.session.name_of(&self.cursor.stream)
     }
 
     pub fn is_wanted(&self) -> bool {
@@ -141,7 +146,7 @@ impl Flow<'_> {
         let (budget, granted) = client.shared.budget.fetch(TAKE_BYTES).await;
 
         let strict = bytes_max.filter(|max| *max <= granted);
-        let overhead = DELIVERY_BYTES + self.cursor.stream.name().len() + self.cursor.name.len();
+        let overhead = DELIVERY_BYTES + self.stream_name().len() + self.cursor.name.len();
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit()?;
@@ -191,7 +196,7 @@ impl Flow<'_> {
         };
         let message = Message {
             subject: &subject,
-            reply: &receipt::subject(&self.cursor, entry, delivery, unread),
+            reply: &receipt::subject(&self.stream_name(), &self.cursor.name, entry, delivery, unread),
             headers: &headers.build(),
             payload,
         };
@@ -202,15 +207,16 @@ impl Flow<'_> {
 
     /// Publishes the advisory of a message that has had all its deliveries.
     async fn advise(&self, consumer: &Consumer, offset: i64) {
-        let NamedCursor { stream, name } = &self.cursor;
+        let stream = self.stream_name();
+        let name = &self.cursor.name;
         let advisory = json!({
             "type": "io.nats.jetstream.advisory.v1.max_deliver",
             "id": format!("{:032x}", rand::random::<u128>()),
             "timestamp": json::time(Some(self.client.shared.clock().wall_ms())),
-            "stream": stream.name(), "consumer": name, "stream_seq": offset + 1,
+            "stream": stream, "consumer": name, "stream_seq": offset + 1,
             "deliveries": consumer.config.acks.max_deliver.max(0),
         });
-        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{name}", stream.name());
+        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
         self.client.session.announce(&subject, advisory.to_string().as_bytes()).await;
     }
 }

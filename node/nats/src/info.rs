@@ -6,6 +6,7 @@ use model::NodeId;
 use node_core::cluster::{Cluster, ListenerKind};
 use serde_json::json;
 use tokio::time::sleep;
+use wire::nats::info_line;
 
 use super::Shared;
 
@@ -89,6 +90,6 @@ impl Greeting {
         if is_admitted && shared.image().nodes.len() > 1 {
             info["connect_urls"] = addresses.map(url).collect();
         }
-        format!("INFO {info}\r\n")
+        info_line(&info.to_string())
     }
 }

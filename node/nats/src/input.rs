@@ -12,11 +12,10 @@ use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use wire::nats::{self, Message, Next, Operation};
+use wire::nats::{self, Message, Next, Operation, error_line};
 
 use super::acks::{self, Acks};
 use super::client::Client;
-use super::login::error_line;
 use super::subscriber::{Event, Subscriber};
 use super::{api, publish, pull, push};
 

@@ -10,7 +10,7 @@ use node_core::subjects::SubjectSession;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use wire::nats::{self, LINE_BYTES_MAX, Next, Operation};
+use wire::nats::{self, LINE_BYTES_MAX, Next, Operation, error_line};
 
 use super::info::{Greeting, has_logins};
 use super::{LISTENER, Shared, json};
@@ -104,10 +104,6 @@ pub async fn log_in(mut stream: Stream, id: u64, shared: &Shared, has_place: boo
             Err(why)
         }
     }
-}
-
-pub fn error_line(why: &str) -> String {
-    format!("-ERR '{}'\r\n", why.replace(['\r', '\n'], " "))
 }
 
 /// The options of the first line, which stays in the stream. A client that begins without CONNECT has the default ones.

@@ -80,7 +80,7 @@ async fn deliver(
 ) -> std::result::Result<(), StreamError> {
     let (mut count, count_max) =
         if subscriber.group.is_some() { (1, TAKEN_BY_MEMBER_MAX) } else { (TAKEN_MAX, TAKEN_MAX) };
-    let request = format!("$JS.FC.{}.{}.{}", flow.cursor.stream.name(), flow.cursor.name, subscriber.sid);
+    let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
     while flow.is_wanted() {

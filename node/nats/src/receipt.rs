@@ -1,6 +1,6 @@
 //! The reply subject of a delivery. It names all that an acknowledgement needs, so any node takes one.
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::cursors::{Delivery, NamedCursor, StreamEntry};
+use node_core::cursors::{Delivery, StreamEntry};
 use serde::Deserialize;
 
 use super::json;
@@ -11,11 +11,10 @@ struct Delay {
 }
 
 /// Clients also read from it what they know of the delivery.
-pub fn subject(cursor: &NamedCursor, entry: &StreamEntry, delivery: Delivery, unread: u64) -> String {
-    let NamedCursor { stream, name } = cursor;
+pub fn subject(stream: &str, consumer: &str, entry: &StreamEntry, delivery: Delivery, unread: u64) -> String {
     let Delivery { count, sequence } = delivery;
     let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS);
-    format!("$JS.ACK.{}.{name}.{count}.{}.{sequence}.{nanos}.{unread}", stream.name(), entry.position.offset + 1)
+    format!("$JS.ACK.{stream}.{consumer}.{count}.{}.{sequence}.{nanos}.{unread}", entry.position.offset + 1)
 }
 
 /// The names of the stream and the consumer, and the receipt.

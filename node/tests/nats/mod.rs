@@ -10,6 +10,7 @@ use node::seams::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
 
+use crate::queues::named::{append, create};
 use crate::support::node::{Node, start_three_with_extras, start_with_doors, until};
 
 /// The value of the line of `/metrics` that begins with `series`.
@@ -40,6 +41,36 @@ async fn requests_and_bytes_read_are_counted() {
         until(api, async || (metric(&node, &series) == 1).then_some(())).await;
     }
     assert_eq!(metric(&node, "flotilla_request_errors_total{protocol=\"nats\",api=\"stream_info\"}"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_of_any_name_is_delivered_and_acknowledged() {
+    let node = start_with_doors(Formats::OURS).await;
+    let rooms = node.rooms();
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+
+    // The key, the subject of its messages, and whether the key is a word of a subject.
+    for (key, subject, is_word) in [
+        ("a\r\nPING\r\n", "a__PING__.kafka", false),
+        ("a b", "a_b.kafka", false),
+        ("a.b:c", "a.b:c.kafka", false),
+        ("a:*>\x01", "a:*>\x01.kafka", true),
+    ] {
+        let stream = create(rooms, key).await;
+        append(rooms, &stream, "no subject").await;
+        let topic = rooms.image().topic_by_id(stream.queue().topic).unwrap().name.clone();
+        let name = if is_word { key } else { topic.as_str() };
+
+        let config = json!({"config": {"durable_name": "crew", "ack_policy": "explicit"}});
+        assert_eq!(client.ask(&format!("CONSUMER.CREATE.{topic}.crew"), &config)["stream_name"], name);
+        assert_eq!(client.ask(&format!("STREAM.INFO.{topic}"), &json!({}))["config"]["name"], name);
+        let job = client.request(Message::new(&format!("$JS.API.CONSUMER.MSG.NEXT.{topic}.crew"), "1")).unwrap();
+        assert_eq!(job.subject, subject);
+        assert!(job.reply.starts_with(&format!("$JS.ACK.{name}.crew.1.1.")), "{job:?}");
+
+        assert_eq!(client.request(Message::new(&job.reply, "+ACK")).unwrap().status(), "");
+        assert_eq!(client.ask(&format!("CONSUMER.INFO.{name}.crew"), &json!({}))["num_ack_pending"], 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

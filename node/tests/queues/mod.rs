@@ -1,6 +1,6 @@
 //! Queues through `Queues`: any node is a gateway to any queue, whoever leads it.
 mod history;
-mod named;
+pub mod named;
 mod order;
 mod verbs;
 

@@ -17,7 +17,7 @@ use crate::support::node::{Node, start, start_three, until};
 /// How long a test waits for an answer that must not come.
 const SILENCE: Duration = Duration::from_millis(500);
 
-async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
+pub async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
     until("a stream", || async {
         rooms.queues.create_stream(&Caller::owner(), key).await.ok()?;
         rooms.queues.stream(key).ok()?
@@ -25,7 +25,7 @@ async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
     .await
 }
 
-async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
+pub async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
     let entry = NewEntry { key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
     let appended = rooms.queues.cursors().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
     appended.await.expect("a stored record");

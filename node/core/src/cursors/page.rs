@@ -56,7 +56,7 @@ impl StreamEntry {
         }
         let routing_key = self.record.headers.clone().find(|header| header.key == ROUTING_KEY);
         let routing_key = routing_key.and_then(|header| Some(subject::of_key(&header.value?)?.to_owned()));
-        routing_key.unwrap_or_else(|| format!("{stream}.kafka")).into()
+        routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finds, makes, changes and deletes the streams that listen to subjects. They need Kafka's rights on their topic.
 //! Invariant: any log can be read by its name, but only a stream that was made here is changed here.
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use model::controller::security::{Operation, Resource};
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, PutStream, SubjectStream, TopologyChange, topic_name};
 use model::named::Named;
 use tokio::time::sleep;
+use wire::nats::is_word;
 
 use super::{BoundStream, SubjectSession};
 use crate::access::{Action, Delete, Describe, Forbidden, Permit, Read};
@@ -63,8 +65,19 @@ impl SubjectSession {
                 .ok()
                 .flatten()
                 .filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
-            vhost => self.subjects.queues().queue(vhost, name).map(StreamHandle::of_queue),
+            vhost => self.subjects.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::of_queue),
         }
+    }
+
+    /// The name that clients get to see, and send back as one word of a subject. A log whose own name cannot be such a
+    /// word goes by its topic's, which is how a client has found it.
+    pub fn name_of<'a>(&self, stream: &'a StreamHandle) -> Cow<'a, str> {
+        let name = stream.name();
+        if is_word(name) && !name.contains('.') {
+            return name.into();
+        }
+        let image = self.subjects.image();
+        image.topic_by_id(stream.queue().topic).map_or(name.into(), |topic| topic.name.clone().into())
     }
 
     /// The cursor need not exist.

@@ -216,7 +216,8 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
     let has_acks = config.acks.ack_policy != AckPolicy::None;
     let place = |at: Delivered| json!({"consumer_seq": at.sequence, "stream_seq": at.next});
     let mut answer = json!({
-        "stream_name": cursor.stream.name(), "name": cursor.name, "created": json::time(Some(created_ms)), "config": config,
+        "stream_name": client.session.name_of(&cursor.stream), "name": cursor.name,
+        "created": json::time(Some(created_ms)), "config": config,
         "delivered": place(view.leases.delivered),
         "ack_floor": place(if has_acks { view.leases.floor } else { view.leases.delivered }),
         "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },

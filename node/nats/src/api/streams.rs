@@ -108,7 +108,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHand
     let known = client
         .session
         .listening(stream)
-        .map_or_else(|_| StreamConfig::foreign(stream.name()), |it| StreamConfig::of(&it));
+        .map_or_else(|_| StreamConfig::foreign(&client.session.name_of(stream)), |it| StreamConfig::of(&it));
     let usage = client.cursors().usage(stream).await?;
     let view = usage.view;
 
