@@ -8,3 +8,4 @@ mod queues;
 mod redis;
 mod support;
 mod unsent;
+mod user_id;

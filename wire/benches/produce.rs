@@ -77,7 +77,7 @@ fn check_compressed_records(bencher: Bencher, codec: &Compression) {
 
 fn newest(batch: &Batch) -> i64 {
     let mut newest = -1;
-    batch.check_records(&mut (1 << 20), |record| newest = newest.max(record.timestamp_ms)).expect("records");
+    batch.check_records(&mut (1 << 20), b"", |record| newest = newest.max(record.timestamp_ms)).expect("records");
     newest
 }
 

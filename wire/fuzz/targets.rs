@@ -62,7 +62,7 @@ fn read_records(batch: &batch::Batch) {
     let mut count = 0;
     let mut keys = 0;
     let mut newest = i64::MIN;
-    let checked = batch.check_records(&mut DECOMPRESSED_BYTES_MAX.clone(), |record| {
+    let checked = batch.check_records(&mut DECOMPRESSED_BYTES_MAX.clone(), b"name", |record| {
         count += 1;
         keys += usize::from(record.has_key);
         newest = newest.max(record.timestamp_ms);

@@ -124,7 +124,14 @@ pub async fn produce(
     let value = record.value.map(|value| record.encoding.decode("value", value)).transpose()?;
     let headers = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let topic = rooms.access.authorize(&caller, Write, topics::find(&rooms, &topic)?)?;
-    let new = NewRecord { topic, partition: record.partition, key: key.as_deref(), value: value.as_deref(), headers };
+    let new = NewRecord {
+        topic,
+        writer: &caller,
+        partition: record.partition,
+        key: key.as_deref(),
+        value: value.as_deref(),
+        headers,
+    };
 
     let admitted = rooms.log.admit_record(&new)?;
     let partition = admitted.partition();

@@ -26,6 +26,7 @@ mod wake;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::access::Access;
 use crate::base::Base;
 
 pub use crate::peer::tools::{LastDeath, LogState, RecordFilter, RecordView, ReplicaState};
@@ -45,13 +46,19 @@ pub struct Log(Arc<Inner>);
 
 struct Inner {
     base: Arc<Base>,
+    access: Access,
     rules: rules::Known,
     unfinished_trims: trim::Unfinished,
 }
 
 impl Log {
-    pub(crate) fn new(base: Arc<Base>) -> Self {
-        Self(Arc::new(Inner { base, rules: rules::Known::default(), unfinished_trims: trim::Unfinished::default() }))
+    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
+        Self(Arc::new(Inner {
+            base,
+            access,
+            rules: rules::Known::default(),
+            unfinished_trims: trim::Unfinished::default(),
+        }))
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Rooms {
 
 impl Rooms {
     pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
-        let log = Log::new(base.clone());
+        let log = Log::new(base.clone(), access.clone());
         let cluster = Cluster::new(base, access.clone());
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());

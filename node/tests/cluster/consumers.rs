@@ -44,7 +44,8 @@ async fn redis_stream(rooms: &Rooms) -> StreamHandle {
 /// The entry gets an id of the year 1970.
 async fn add(rooms: &Rooms, stream: &StreamHandle, subject: &str, seq: u64) {
     let id = WantedId::Exactly(Id { ms: 1, seq });
-    let entry = NewEntry { key: Some(subject.as_bytes()), value: None, headers: &[], id, once: None };
+    let writer = &Caller::owner();
+    let entry = NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id, once: None };
     rooms.queues.cursors().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
 }
 

@@ -8,7 +8,7 @@ mod elect;
 mod every_version;
 mod fetch;
 mod groups;
-mod login;
+pub mod login;
 mod metadata;
 mod migration;
 mod produce;

@@ -26,7 +26,9 @@ pub async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
 }
 
 pub async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
-    let entry = NewEntry { key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
+    let writer = &Caller::owner();
+    let entry =
+        NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
     let appended = rooms.queues.cursors().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
     appended.await.expect("a stored record");
 }

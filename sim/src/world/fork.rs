@@ -141,10 +141,17 @@ async fn write(rooms: Rooms) {
         tokio::time::sleep(WRITE_EVERY).await;
     };
 
+    let writer = &Caller::owner();
     for number in 0_u64.. {
         let value = number.to_be_bytes();
-        let record =
-            NewRecord { topic: topic.clone(), partition: None, key: None, value: Some(&value), headers: Vec::new() };
+        let record = NewRecord {
+            topic: topic.clone(),
+            writer,
+            partition: None,
+            key: None,
+            value: Some(&value),
+            headers: Vec::new(),
+        };
         if let Ok(admitted) = rooms.log.admit_record(&record) {
             let _stored_or_not = admitted.send().await;
         }

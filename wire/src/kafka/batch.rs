@@ -6,6 +6,7 @@ mod builder;
 mod check;
 mod header;
 mod records;
+mod rewrite;
 mod thin;
 
 use bytes::{Bytes, BytesMut};

@@ -57,6 +57,7 @@ async fn produce(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
     let record = request.rooms.log.admit_record(&NewRecord {
         topic: request.authorize(Write, topic.clone())?,
+        writer: &request.caller,
         partition: request.number("partition")?,
         key: request.given("key").map(str::as_bytes),
         value: Some(request.text("body").as_bytes()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use model::controller::security::User;
+use model::controller::security::{Role, User};
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -147,6 +147,15 @@ impl Access {
     pub fn user(&self, caller: &Caller) -> Option<Arc<User>> {
         let Principal::User { name, id } = &caller.principal else { return None };
         self.image.borrow().security().users.get(name).filter(|user| user.id == *id).cloned()
+    }
+
+    /// The only `user_id` that the caller's records may carry; `None` if they may carry any.
+    pub(crate) fn only_user_id<'a>(&self, caller: &'a Caller) -> Option<&'a str> {
+        if !self.switches().requires_login() || caller.principal == Principal::Owner {
+            return None;
+        }
+        let is_trusted = self.user(caller).is_some_and(|user| user.has(Role::Admin) || user.has_tag("impersonator"));
+        if is_trusted { None } else { Some(caller.principal.name()) }
     }
 }
 

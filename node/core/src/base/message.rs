@@ -150,6 +150,19 @@ pub fn is_marked(batch: &[u8]) -> bool {
     })
 }
 
+/// Removes each `user_id` other than `user` from the properties that a batch's records carry. Every header of that name
+/// is judged, whichever of them a reader takes.
+pub fn without_foreign_user_ids(batch: &Batch, user: &str) -> Result<Batch, BatchError> {
+    batch.with_header_values(BATCH_BYTES_MAX, |header| {
+        if header.key != PROPERTIES {
+            return None;
+        }
+        let mut properties = RawProperties::from_bytes(header.value.clone()?).ok()?.read();
+        let claimed = properties.user_id.take()?;
+        (*claimed != *user.as_bytes()).then(|| properties.to_raw().as_bytes().clone())
+    })
+}
+
 /// The routing keys that the header CC or BCC lists.
 pub fn keys_in(properties: &Properties, header: &str) -> Vec<ShortStr> {
     match properties.headers.as_ref().and_then(|headers| headers.get(header)) {

@@ -1,6 +1,7 @@
 //! What a record batch must be before it may enter a log. The checks that need no state; sequences are the machine's.
 //! As Kafka's LogValidator: every record is looked at, and the largest time of the batch is that of its records.
-//! Invariant: a batch whose header is right is passed on without a copy. Never: keeps what it decompresses.
+//! Invariant: a batch whose header is right, and that claims no other user, is passed on without a copy.
+//! Never: keeps what it decompresses.
 use std::cell::Cell;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
 
 use super::rules::Rules;
-use crate::base::message::BATCH_BYTES_MAX;
+use crate::base::message::{BATCH_BYTES_MAX, PROPERTIES, without_foreign_user_ids};
 
 /// Kafka's "no timestamp".
 const NO_TIMESTAMP: i64 = -1;
@@ -48,6 +49,12 @@ pub struct BatchValidator {
     unpacked_left: Cell<usize>,
 }
 
+/// What the check of a batch's records has found.
+struct Findings {
+    newest_ms: i64,
+    has_properties: bool,
+}
+
 impl BatchValidator {
     /// For the batches of a request of `bytes`, at the time `now_ms`.
     pub fn new(now_ms: i64, bytes: usize) -> Self {
@@ -62,12 +69,25 @@ impl BatchValidator {
     }
 
     /// The one batch of a partition's records, checked: structure, CRC, size, attributes, records and their times.
-    pub(super) fn check(&self, records: Bytes, rules: Rules) -> Result<Bytes, InvalidBatch> {
-        let batches = batch::split_batches(records)?;
-        let [batch] = batches.as_slice() else { return Err(InvalidBatch::BatchCount(batches.len())) };
+    /// With `only_user_id`, the records lose any other `user_id`.
+    pub(super) fn check(
+        &self,
+        records: Bytes,
+        rules: Rules,
+        only_user_id: Option<&str>,
+    ) -> Result<Bytes, InvalidBatch> {
+        let mut batches = batch::split_batches(records)?;
+        let count = batches.len();
+        let [batch] = batches.as_mut_slice() else { return Err(InvalidBatch::BatchCount(count)) };
         batch.check_size(rules.bytes_max)?;
         self.check_attributes(batch, rules)?;
-        let newest_ms = self.check_records(batch, rules)?;
+        let Findings { newest_ms, has_properties } = self.check_records(batch, rules)?;
+
+        if has_properties && let Some(user) = only_user_id {
+            *batch = without_foreign_user_ids(batch, user)?;
+            // The producer may compress better than this node.
+            batch.check_size(rules.bytes_max)?;
+        }
 
         let header = batch.header();
         let is_stamped_later = rules.clock_ms.is_none();
@@ -95,16 +115,18 @@ impl BatchValidator {
         Ok(())
     }
 
-    /// Returns the largest timestamp, or refuses the whole batch and names its invalid records.
-    fn check_records(&self, batch: &Batch, rules: Rules) -> Result<i64, InvalidBatch> {
+    /// An error refuses the whole batch, and names its invalid records.
+    fn check_records(&self, batch: &Batch, rules: Rules) -> Result<Findings, InvalidBatch> {
         let left = self.unpacked_left.get();
         let mut room = left.min(BATCH_BYTES_MAX);
         let for_later_batches = left - room;
 
         let mut newest_ms = NO_TIMESTAMP;
+        let mut has_properties = false;
         let mut keyless = Vec::new();
         let mut untimely = Vec::new();
-        let checked = batch.check_records(&mut room, |record: RecordFacts| {
+        let checked = batch.check_records(&mut room, PROPERTIES, |record: RecordFacts| {
+            has_properties |= record.has_header;
             newest_ms = newest_ms.max(record.timestamp_ms);
             if rules.keyed && !record.has_key {
                 name_record(&mut keyless, record.index);
@@ -122,7 +144,7 @@ impl BatchValidator {
         if !keyless.is_empty() {
             return Err(InvalidBatch::Keyless { records: keyless });
         }
-        Ok(newest_ms)
+        Ok(Findings { newest_ms, has_properties })
     }
 }
 
@@ -136,6 +158,7 @@ fn name_record(invalid: &mut Vec<i32>, index: i32) {
 mod tests {
     use super::*;
     use bytes::BytesMut;
+    use wire::amqp::{Properties, ShortStr};
     use wire::kafka::ErrorCode;
     use wire::kafka::batch::BatchBuilder;
 
@@ -159,7 +182,7 @@ mod tests {
     }
 
     fn admit(records: Bytes, rules: Rules) -> Result<Bytes, InvalidBatch> {
-        BatchValidator::new(0, 0).check(records, rules)
+        BatchValidator::new(0, 0).check(records, rules, None)
     }
 
     /// The code that the wire format gives to a damaged or oversized batch.
@@ -176,6 +199,37 @@ mod tests {
         assert_eq!(admitted.as_ptr(), batch.as_ptr(), "no copy");
     }
 
+    /// An idempotent producer's batch, whose middle record has a header of properties for each of `users`.
+    fn claiming(compression: Compression, users: [Option<&str>; 3]) -> Bytes {
+        let app_id = Some(ShortStr::shortened("till"));
+        let properties = users.map(|user| {
+            Properties { user_id: user.map(ShortStr::shortened), app_id: app_id.clone(), ..Properties::default() }
+                .to_raw()
+        });
+        let mut headers: Vec<(&[u8], Option<&[u8]>)> = vec![(PROPERTIES, Some(b"malformed")), (PROPERTIES, None)];
+        headers.extend(properties.iter().map(|raw| (PROPERTIES, Some(&raw.as_bytes()[..]))));
+
+        let mut builder = BatchBuilder::new(compression).producer(7, 1, 40);
+        builder.push(5, None, Some(b"first"));
+        builder.push_with_headers(9, Some(b"k"), None, &headers);
+        builder.push(2, None, Some(b"last"));
+        builder.build().unwrap()
+    }
+
+    #[test]
+    fn a_batch_loses_only_the_user_ids_of_others() {
+        for compression in Compression::ALL {
+            let check = |batch: &Bytes, user: Option<&str>| {
+                BatchValidator::new(0, 0).check(batch.clone(), RULES, user).unwrap()
+            };
+            let forged = claiming(compression, [Some("ann"), Some("bob"), Some("")]);
+            let honest = claiming(compression, [None, Some("bob"), None]);
+            assert_eq!(check(&forged, Some("bob")), honest, "{}", compression.name());
+            assert_eq!(check(&honest, Some("bob")).as_ptr(), honest.as_ptr(), "no copy");
+            assert_eq!(check(&forged, None).as_ptr(), forged.as_ptr(), "no copy");
+        }
+    }
+
     #[test]
     fn exactly_one_batch_is_wanted() {
         let two = batch(Compression::None).repeat(2);
@@ -186,8 +240,8 @@ mod tests {
     #[test]
     fn zstd_needs_a_client_that_knows_it() {
         let old_client = BatchValidator::new(0, 0).without_zstd();
-        assert_eq!(old_client.check(batch(Compression::Zstd), RULES), Err(InvalidBatch::Zstd));
-        assert!(old_client.check(batch(Compression::Gzip), RULES).is_ok());
+        assert_eq!(old_client.check(batch(Compression::Zstd), RULES, None), Err(InvalidBatch::Zstd));
+        assert!(old_client.check(batch(Compression::Gzip), RULES, None).is_ok());
         assert!(admit(batch(Compression::Zstd), RULES).is_ok());
     }
 
@@ -228,7 +282,7 @@ mod tests {
                 builder.push(time, None, None);
             }
             let batch = builder.build().unwrap();
-            let at = |now_ms| BatchValidator::new(now_ms, 0).check(batch.clone(), RULES);
+            let at = |now_ms| BatchValidator::new(now_ms, 0).check(batch.clone(), RULES, None);
             assert!(at(5_000).is_ok());
             assert_eq!(at(4_999), Err(InvalidBatch::Untimely { now_ms: 4_999, records: vec![4] }));
             assert_eq!(at(0), Err(InvalidBatch::Untimely { now_ms: 0, records: vec![2, 4] }));
@@ -304,9 +358,9 @@ mod tests {
         builder.push(1, None, Some(&vec![0; BATCH_BYTES_MAX / 2]));
         let half = builder.build().unwrap();
         let request = BatchValidator::new(0, half.len());
-        assert!(request.check(half.clone(), RULES).is_ok());
-        assert_eq!(format_code(request.check(half, RULES)), ErrorCode::MessageTooLarge);
-        assert_eq!(format_code(request.check(batch(Compression::Gzip), RULES)), ErrorCode::MessageTooLarge);
-        assert!(request.check(batch(Compression::None), RULES).is_ok(), "nothing is decompressed");
+        assert!(request.check(half.clone(), RULES, None).is_ok());
+        assert_eq!(format_code(request.check(half, RULES, None)), ErrorCode::MessageTooLarge);
+        assert_eq!(format_code(request.check(batch(Compression::Gzip), RULES, None)), ErrorCode::MessageTooLarge);
+        assert!(request.check(batch(Compression::None), RULES, None).is_ok(), "nothing is decompressed");
     }
 }

@@ -13,7 +13,7 @@ use wire::kafka::partitioner::partition_of_key;
 use super::admission::{BatchValidator, InvalidBatch};
 use super::rules::Rules;
 use super::{AppendRequest, Log};
-use crate::access::{Permit, Write};
+use crate::access::{Caller, Permit, Write};
 use crate::base::{AskError, Error, PartitionRef};
 use crate::peer::requests::{Append, Request};
 
@@ -25,6 +25,7 @@ pub struct ProduceRequest<'a> {
     /// The image that `topic` is from.
     pub image: &'a Image,
     pub topic: Permit<Write, &'a Topic>,
+    pub writer: &'a Caller,
     pub partition: i32,
     /// The bytes as the producer sent them.
     pub records: Bytes,
@@ -35,6 +36,7 @@ pub struct ProduceRequest<'a> {
 /// A single record for a partition that any node may lead.
 pub struct NewRecord<'a> {
     pub topic: Permit<Write, Arc<Topic>>,
+    pub writer: &'a Caller,
     /// `None` stands for the key's partition, or for partition 0 if the record has no key.
     pub partition: Option<i32>,
     pub key: Option<&'a [u8]>,
@@ -73,14 +75,15 @@ impl Log {
         request: ProduceRequest<'_>,
         admission: &BatchValidator,
     ) -> Result<AppendRequest, ProduceError> {
-        let ProduceRequest { image, topic, records, timeout, .. } = request;
+        let ProduceRequest { image, topic, writer, records, timeout, .. } = request;
         writable_group(&topic, request.partition)?;
 
         // Leadership comes before the batch, whose check may have to decompress it.
         let partition = PartitionRef { topic: topic.id, index: PartitionIndex(request.partition) };
         self.appendable(partition)?;
 
-        let batch = admission.check(records, self.0.rules.rules(image, &topic, self.node_id()))?;
+        let rules = self.0.rules.rules(image, &topic, self.node_id());
+        let batch = admission.check(records, rules, self.0.access.only_user_id(writer))?;
         Ok(AppendRequest { partition, batches: vec![batch], timeout })
     }
 
@@ -103,7 +106,8 @@ impl Log {
 
         let mut rules = Rules::of(&image, topic, self.leader(group).node);
         rules.bytes_max = rules.bytes_max.min(RECORD_BYTES_MAX);
-        let batch = BatchValidator::new(now_ms, batch.len()).check(batch, rules)?;
+        let only_user_id = self.0.access.only_user_id(record.writer);
+        let batch = BatchValidator::new(now_ms, batch.len()).check(batch, rules, only_user_id)?;
         Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
     }
 
@@ -112,7 +116,7 @@ impl Log {
         let image = self.image();
         let Some((topic, _)) = image.partition_of_group(group) else { return Ok(batch) };
         let rules = self.0.rules.rules(&image, topic, self.node_id());
-        BatchValidator::new(self.clock.stamp_ms(), batch.len()).check(batch, rules)
+        BatchValidator::new(self.clock.stamp_ms(), batch.len()).check(batch, rules, None)
     }
 
     /// Appends the batch that [`AdmittedRecord::send`] sent to this node, and returns its offset.
@@ -121,9 +125,11 @@ impl Log {
         let (topic, index) = image.partition_of_group(group).ok_or(Error::UnknownPartition)?;
         let records = Bytes::from(batch);
         let admission = BatchValidator::new(self.clock.stamp_ms(), records.len());
-        // The node that the record came through has asked.
+        // The node that the record came through has asked, and has judged its `user_id`.
+        let writer = &Caller::owner();
         let topic = Permit::node(&**topic);
-        let request = ProduceRequest { image: &image, topic, partition: index.0, records, timeout: Append::WITHIN };
+        let request =
+            ProduceRequest { image: &image, topic, writer, partition: index.0, records, timeout: Append::WITHIN };
 
         let admitted = self.admit(request, &admission)?;
         Ok(self.append(admitted).await?.base_offset)

@@ -149,6 +149,7 @@ impl SubjectSession {
         let once = id.or(drawn.as_ref().map(|drawn| &drawn[..])).map(|id| [id]);
 
         let entry = NewEntry {
+            writer: &self.caller,
             key: Some(message.subject.as_bytes()),
             value: Some(message.payload),
             headers: &headers,

@@ -1,6 +1,6 @@
 //! Produce (0): has the log check each batch and queue it, in request order; the response waits for all commits.
 //! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
-//! whole or not at all, and is copied only to correct its header or to free a mostly refused frame.
+//! whole or not at all, and is copied only to correct it or to free a mostly refused frame.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         }
         let topic = find(&call, &image, asked)?;
         let records = data.records.unwrap_or_default();
-        let request = log::ProduceRequest { image: &image, topic, partition: data.index, records, timeout };
+        let request =
+            log::ProduceRequest { image: &image, topic, writer: &call.caller, partition: data.index, records, timeout };
         Ok(call.rooms().log.admit(request, &admission)?)
     };
     let mut admitted: Vec<_> =

@@ -146,7 +146,9 @@ impl<'a> Add<'a> {
         let image = client.shared.image();
         let value_field = image.topic_by_id(stream.queue().topic).and_then(|topic| topic.configs.get(REDIS_VALUE));
         let parts = to_parts(self.fields, value_field.map_or("", String::as_str));
+        let caller = client.caller();
         let entry = NewEntry {
+            writer: &caller,
             key: None,
             value: parts.value,
             headers: &parts.headers,

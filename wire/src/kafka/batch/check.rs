@@ -15,36 +15,33 @@ pub struct RecordFacts {
     pub timestamp_ms: i64,
     /// An empty key counts as a key.
     pub has_key: bool,
+    /// Whether a header has the name that the check looks for.
+    pub has_header: bool,
 }
 
 impl Batch {
-    /// Validates all records and calls `each` for every one. A compressed batch may expand to at most `room` bytes; the
-    /// decompressed bytes are subtracted from `room`, even on an error.
+    /// Validates all records and calls `each` for every one, and looks for headers with the name `sought`. A compressed
+    /// batch may expand to at most `room` bytes; the decompressed bytes are subtracted from `room`, even on an error.
     ///
     /// # Errors
     /// [`BatchError::UnknownCompression`], [`BatchError::Compression`], [`BatchError::Record`].
-    pub fn check_records(&self, room: &mut usize, each: impl FnMut(RecordFacts)) -> Result<()> {
+    pub fn check_records(&self, room: &mut usize, sought: &[u8], each: impl FnMut(RecordFacts)) -> Result<()> {
         let body = &self.bytes[HEADER_BYTES..];
         match self.header.compression()? {
-            Compression::None => self.walk(&mut &*body, each),
+            Compression::None => self.walk(&mut &*body, sought, each),
             codec => {
                 let mut unpacked = codec.unpack(body, *room)?;
-                let outcome = self.walk(&mut unpacked, each);
+                let outcome = self.walk(&mut unpacked, sought, each);
                 *room = room.saturating_sub(unpacked.bytes());
                 outcome
             }
         }
     }
 
-    fn walk(&self, input: &mut impl Input, mut each: impl FnMut(RecordFacts)) -> Result<()> {
+    fn walk(&self, input: &mut impl Input, sought: &[u8], mut each: impl FnMut(RecordFacts)) -> Result<()> {
         let records = self.header.record_count;
         for index in 0..records {
-            let (timestamp_delta, has_key) = record(input, index).map_err(|fault| fault.of(index))?;
-            each(RecordFacts {
-                index,
-                timestamp_ms: self.header.base_timestamp.wrapping_add(timestamp_delta),
-                has_key,
-            });
+            each(record(input, index, self.header.base_timestamp, sought).map_err(|fault| fault.of(index))?);
         }
         match input.is_at_end() {
             Ok(true) => Ok(()),
@@ -135,13 +132,13 @@ struct Fields<'a, I> {
     left: usize,
 }
 
-/// Reads the record at `index`: its timestamp delta, and whether it has a key.
-fn record(input: &mut impl Input, index: i32) -> Read<(i64, bool)> {
+/// Reads the record at `index`, whose timestamp counts from `base_ms`.
+fn record(input: &mut impl Input, index: i32, base_ms: i64, sought: &[u8]) -> Read<RecordFacts> {
     let left = Fields { input, left: NUMBER_BYTES_MAX }.varint()?;
     let left = usize::try_from(left).map_err(|_| Fault::Record("a negative length"))?;
     let mut fields = Fields { input, left };
     fields.skip(1)?;
-    let timestamp_delta = fields.varlong()?;
+    let timestamp_ms = base_ms.wrapping_add(fields.varlong()?);
     if fields.varint()? != index {
         return Err(Fault::Record("its offset delta is not its place in the batch"));
     }
@@ -151,14 +148,13 @@ fn record(input: &mut impl Input, index: i32) -> Read<(i64, bool)> {
     if headers < 0 {
         return Err(Fault::Record("a negative number of headers"));
     }
+    let mut has_header = false;
     for _ in 0..headers {
-        if !fields.skip_nullable()? {
-            return Err(Fault::Record("a header without a name"));
-        }
+        has_header |= fields.skip_name(sought)?;
         fields.skip_nullable()?;
     }
     match fields.left {
-        0 => Ok((timestamp_delta, has_key)),
+        0 => Ok(RecordFacts { index, timestamp_ms, has_key, has_header }),
         _ => Err(Fault::Record("it is shorter than its length")),
     }
 }
@@ -182,7 +178,26 @@ impl<I: Input> Fields<'_, I> {
         self.input.skip(bytes)
     }
 
-    /// Skips a key, value or header name. Returns false if it is null.
+    /// Skips a header's name. Returns whether it is `sought`.
+    #[inline(always)]
+    fn skip_name(&mut self, sought: &[u8]) -> Read<bool> {
+        let length = match self.varint()? {
+            -1 => return Err(Fault::Record("a header without a name")),
+            length => usize::try_from(length).map_err(|_| Fault::Record("a negative length"))?,
+        };
+        if length != sought.len() {
+            return self.skip(length).map(|()| false);
+        }
+
+        // A name may lie in two pieces of a compressed batch.
+        let mut is_same = true;
+        for byte in sought {
+            is_same &= self.byte()? == *byte;
+        }
+        Ok(is_same)
+    }
+
+    /// Skips a key or a value. Returns false if it is null.
     #[inline(always)]
     fn skip_nullable(&mut self) -> Read<bool> {
         match self.varint()? {
@@ -245,7 +260,7 @@ mod tests {
             let batch = batch(codec);
             let mut seen = Vec::new();
             let mut room = MAX;
-            batch.check_records(&mut room, |facts| seen.push(facts)).unwrap();
+            batch.check_records(&mut room, b"name", |facts| seen.push(facts)).unwrap();
             let plain = if codec == Compression::None { 0 } else { self::batch(Compression::None).body().len() };
             assert_eq!(MAX - room, plain, "{}", codec.name());
             let records = batch.records(MAX).unwrap().map(Result::unwrap);
@@ -253,6 +268,7 @@ mod tests {
                 index,
                 timestamp_ms: record.timestamp_ms,
                 has_key: record.key.is_some(),
+                has_header: record.headers.names().any(|name| name == b"name"),
             });
             assert_eq!(seen, expected.collect::<Vec<_>>(), "{}", codec.name());
         }
@@ -278,11 +294,11 @@ mod tests {
             (1, &[0xfe, 0xff, 0xff, 0xff, 0x1f, 0], 0, "a number is too large"),
         ] {
             for codec in Compression::ALL {
-                let error = claiming(count, records, codec).check_records(&mut MAX.clone(), |_| ()).unwrap_err();
+                let error = claiming(count, records, codec).check_records(&mut MAX.clone(), b"", |_| ()).unwrap_err();
                 assert_eq!(error, BatchError::Record { index, problem }, "{}, {records:?}", codec.name());
             }
         }
-        assert_eq!(claiming(2, &two, Compression::Lz4).check_records(&mut MAX.clone(), |_| ()), Ok(()));
+        assert_eq!(claiming(2, &two, Compression::Lz4).check_records(&mut MAX.clone(), b"", |_| ()), Ok(()));
     }
 
     #[test]
@@ -290,7 +306,7 @@ mod tests {
         let bytes = batch(Compression::None).body().len();
         for codec in Compression::ALL.into_iter().skip(1) {
             let batch = batch(codec);
-            let check = |batch: &Batch, mut room: usize| (batch.check_records(&mut room, |_| ()), room);
+            let check = |batch: &Batch, mut room: usize| (batch.check_records(&mut room, b"", |_| ()), room);
             assert_eq!(check(&batch, bytes), (Ok(()), 0), "{}", codec.name());
             let too_large = BatchError::Compression(CompressionError::TooLarge { max: bytes - 1 });
             assert_eq!(check(&batch, bytes - 1).0, Err(too_large), "{}", codec.name());

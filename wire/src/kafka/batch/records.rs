@@ -184,7 +184,7 @@ fn take_nullable(bytes: &mut Bytes) -> Option<Option<Bytes>> {
     }
 }
 
-fn take_varint(bytes: &mut impl Buf) -> Option<i32> {
+pub(super) fn take_varint(bytes: &mut impl Buf) -> Option<i32> {
     i32::try_from(take_varlong(bytes)?).ok()
 }
 

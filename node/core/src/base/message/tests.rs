@@ -111,3 +111,13 @@ fn carbon_copies_are_routing_keys() {
     let message = Content { blind_keys: vec![short("b"), short("c")], ..visible };
     assert_eq!(message.routing_keys(), ["eu.new", "a", "b", "c"].map(short));
 }
+
+#[test]
+fn a_header_of_the_table_never_becomes_the_properties() {
+    let claim = Properties { user_id: Some(short("ann")), ..Default::default() }.to_raw();
+    let claim = Value::Str(claim.as_bytes().clone());
+    let message = with_headers(TableBuilder::default().put(PROPERTIES, &claim).put(PROPERTIES, &claim));
+    let record = record_of(&message.to_batch(NOW_MS).expect("small"));
+    assert_eq!(record.headers.names().filter(|name| *name == PROPERTIES).count(), 1);
+    assert_eq!(Content::from_record(record, "q").properties.read().user_id, None);
+}

@@ -17,10 +17,10 @@ use model::stream::{Id, Position, RulesError, StreamRefusal, StreamView, Usage, 
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
-use wire::kafka::batch::BatchBuilder;
+use wire::kafka::batch::{Batch, BatchBuilder};
 
-use crate::access::{Delete, Describe, Forbidden, Permit, Read, Write};
-use crate::base::message::marked;
+use crate::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
+use crate::base::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX};
 use crate::cursors::{
@@ -66,6 +66,7 @@ pub enum StreamError {
 
 /// A record to append.
 pub struct NewEntry<'a> {
+    pub writer: &'a Caller,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
@@ -92,6 +93,12 @@ impl Cursors {
         let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(self.clock().stamp_ms(), entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
+        if entry.headers.iter().any(|(name, _)| *name == PROPERTIES)
+            && let Some(user) = self.0.cluster.access().only_user_id(entry.writer)
+        {
+            let judged = Batch::take(&mut batch).and_then(|built| without_foreign_user_ids(&built, user));
+            batch = judged.map_err(InvalidBatch::Format)?.bytes().clone();
+        }
         if queue.is_partition() {
             batch = self.0.log.check_batch(queue.partition_group, batch)?;
         }
