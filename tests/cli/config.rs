@@ -92,6 +92,22 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
 }
 
 #[test]
+fn a_listener_that_some_nodes_lack_is_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let extra = "listeners.kafka_extra = ['host://127.0.0.1:19092']\nadvertise.kafka_extra = ['host://h:19092']";
+    let files = [(1, extra), (2, extra), (3, "")].map(|(id, text)| {
+        let file = folder.path().join(format!("node{id}.toml"));
+        std::fs::write(&file, format!("node_id = {id}\n{text}")).expect("written");
+        file.display().to_string()
+    });
+    let output = flotilla(&["check", "config", &files[0], &files[1], &files[2]], "");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("node3.toml: listeners.kafka_extra lacks \"host\""), "{errors}");
+    assert!(errors.contains("node2.toml: advertise.kafka_extra must differ"), "{errors}");
+    assert_eq!(errors.matches("kafka_extra").count(), 2, "{errors}");
+}
+
+#[test]
 fn a_variable_in_latin_1_is_refused_only_if_it_is_a_setting() {
     let with = |name: &str| {
         let mut server = Command::new(harness::binary());

@@ -88,6 +88,25 @@ fn data_is_there_after_a_restart_of_the_whole() {
 }
 
 #[test]
+fn each_node_takes_the_next_port_of_an_extra_listener_and_tools_show_it() {
+    let port = free_ports(2);
+    let bind: &str = format!("listeners.kafka_extra=host://127.0.0.1:{port}").leak();
+    let advertise: &str = format!("advertise.kafka_extra=host://localhost:{port}").leak();
+    let cluster = Cluster::start(Options { nodes: 2, settings: vec![bind, advertise].leak(), ..Options::default() });
+    let second = format!("localhost:{}", port + 1);
+    ok(&["topic", "produce", "far", "-b", &second], "one\n");
+    assert_eq!(ok(&["topic", "consume", "far", "--exit", "-b", &second], ""), "one\n");
+
+    let admin = &cluster.nodes[1].admin;
+    let described = ok(&["node", "describe", "2", "--admin", admin], "");
+    assert!(described.contains(&format!("kafka extra  host://{second}")), "{described}");
+    let address = admin.trim_start_matches("http://").parse().expect("an address");
+    let (_, page) = harness::http::ask(address, "/console/connect");
+    assert!(page.contains(&format!("localhost:{port},{second}")), "{page}");
+    cluster.stop();
+}
+
+#[test]
 fn every_restored_node_is_started_or_the_start_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -38,8 +38,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             Ok(loaded) => {
                 println!("{}: ok", file.display());
                 loaded.warnings().into_iter().for_each(warn);
-                let is_secure = loaded.settings.security.is_secure;
-                nodes.push(compare::Node { file: file.display().to_string(), config: loaded.settings.node, is_secure });
+                nodes.push(compare::Node {
+                    file: file.display().to_string(),
+                    is_secure: loaded.settings.security.is_secure,
+                    kafka_extra: loaded.settings.kafka_extra.listeners(),
+                    config: loaded.settings.node,
+                });
             }
             Err(problems) if files.len() > 1 => note(format!("{}: {problems}", file.display())),
             Err(problems) => note(problems),

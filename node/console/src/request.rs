@@ -13,6 +13,7 @@ use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
 use node_core::cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
+use node_core::config::ExtraListener;
 use node_core::config::units::Whence;
 use node_core::cursors::{CursorAddress, NamedCursor};
 use node_core::groups::ConsumerGroup;
@@ -138,8 +139,21 @@ impl Request {
 
     /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
+        self.listener_address(node, kind.name())
+    }
+
+    /// The names and addresses of a node's extra Kafka listeners.
+    pub fn extra_addresses(&self, node: NodeId) -> Vec<(String, String)> {
+        let image = self.rooms.image();
+        let address = |registered: &String| {
+            Some((ExtraListener::name_in(registered)?.to_owned(), self.listener_address(node, registered)?))
+        };
+        image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
+    }
+
+    fn listener_address(&self, node: NodeId, registered: &str) -> Option<String> {
         let here = Ipv4Addr::UNSPECIFIED;
-        let (host, port) = self.rooms.cluster.node_address(node, kind, SocketAddr::from((here, 0)))?;
+        let (host, port) = self.rooms.cluster.listener_address(node, registered, SocketAddr::from((here, 0)))?;
         Some(match self.header("host").parse::<Authority>() {
             Ok(asked) if host == here.to_string() => format!("{}:{port}", asked.host()),
             _ if host.contains(':') => format!("[{host}]:{port}"),

@@ -2,6 +2,7 @@
 //! Owns the meaning and the defaults of every setting; loading from file, environment and flags fills this struct.
 //! Never reads anything itself.
 pub mod compare;
+pub mod kafka_extra;
 pub mod keys;
 pub mod load;
 pub mod log_filter;
@@ -13,6 +14,7 @@ pub mod text;
 pub mod units;
 pub mod users;
 
+pub use kafka_extra::ExtraListener;
 pub use secret::Secret;
 pub use security::{Security, UserFrom};
 
@@ -84,10 +86,12 @@ pub struct Extras {
     pub security: Security,
     pub redis: Redis,
     pub nats: Nats,
+    /// The Kafka listeners beside [`Listeners::kafka`].
+    pub kafka_extra: Vec<ExtraListener>,
 }
 
 impl Extras {
-    /// The listeners that are set, by the names under which a node registers them.
+    /// The listeners for Redis and NATS that are set, by the names under which a node registers them.
     pub fn listeners(&self) -> BTreeMap<&'static str, Listener> {
         let Self { redis, nats, .. } = self;
         let all = [("redis", redis.bind, &redis.advertise), ("nats", nats.bind, &nats.advertise)];
@@ -95,6 +99,12 @@ impl Extras {
             Some((name, Listener { bind: bind?, advertise: advertise.clone() }))
         };
         all.into_iter().filter_map(set).collect()
+    }
+
+    /// Like [`Self::listeners`], with the extra Kafka listeners.
+    pub(crate) fn all_listeners(&self) -> BTreeMap<String, Listener> {
+        let others = self.listeners().into_iter().map(|(name, listener)| (name.to_owned(), listener));
+        self.kafka_extra.iter().map(|extra| (extra.registered_name(), extra.listener.clone())).chain(others).collect()
     }
 }
 

@@ -135,12 +135,33 @@ pub struct Stream {
     /// How many more bytes may be read.
     read_limit: Option<usize>,
     meter: Option<Arc<ByteMeter>>,
+    extra_listener: Option<Arc<config::ExtraListener>>,
 }
 
 impl Stream {
     /// Wraps `io`, a connection from `local` (this side) to `peer`.
     pub fn new(io: impl Io + 'static, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { io: Box::new(io), local, peer, good: None, put_back: Bytes::new(), read_limit: None, meter: None }
+        Self {
+            io: Box::new(io),
+            local,
+            peer,
+            good: None,
+            put_back: Bytes::new(),
+            read_limit: None,
+            meter: None,
+            extra_listener: None,
+        }
+    }
+
+    /// Notes which extra Kafka listener has accepted the connection, if any.
+    pub(crate) fn accepted_by(mut self, extra_listener: Option<Arc<config::ExtraListener>>) -> Self {
+        self.extra_listener = extra_listener;
+        self
+    }
+
+    /// The extra Kafka listener that has accepted the connection. A TLS stream that wraps this one does not know it.
+    pub fn extra_listener(&self) -> Option<Arc<config::ExtraListener>> {
+        self.extra_listener.clone()
     }
 
     /// Counts the bytes from here on, also those of a TLS stream that wraps this one.

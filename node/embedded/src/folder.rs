@@ -85,15 +85,17 @@ fn is_set(loaded: &Loaded, key: &str) -> bool {
 
 /// Refuses a listener that is asked for, and that no client could reach.
 fn check_listeners(loaded: &Loaded) -> Result<()> {
-    let Settings { node: config, redis, nats, .. } = &loaded.settings;
-    for (key, bind, is_built) in [
+    let Settings { node: config, redis, nats, kafka_extra, .. } = &loaded.settings;
+    let extra = kafka_extra.bind.iter().map(|one| ("listeners.kafka_extra", Some(one.address), DOORS.kafka.is_some()));
+    let usual = [
         ("listeners.kafka", Some(config.listeners.kafka.bind), DOORS.kafka.is_some()),
         ("listeners.admin", Some(config.listeners.admin.bind), DOORS.admin.is_some()),
         ("listeners.peer", Some(config.listeners.peer.bind), true),
         ("listeners.amqp", config.listeners.amqp.bind, DOORS.amqp.is_some()),
         ("listeners.redis", redis.bind, DOORS.redis.is_some()),
         ("listeners.nats", nats.bind, DOORS.nats.is_some()),
-    ] {
+    ];
+    for (key, bind, is_built) in usual.into_iter().chain(extra) {
         let Some(bind) = bind.filter(|_| is_set(loaded, key)) else { continue };
         if !is_built {
             return Err(Error::Invalid(format!("{key} needs the feature `disk`, since `lean` speaks AMQP alone")));

@@ -97,13 +97,14 @@ impl Drop for Host {
 
 /// The node's thread.
 fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>) -> Result<()> {
-    let Settings { node: config, security, redis, nats, workers, .. } = plan.settings.clone();
+    let Settings { node: config, security, redis, nats, kafka_extra, workers, .. } = plan.settings.clone();
+    let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners() };
     let data = config.data.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();
     let runtime = runtime.build().map_err(no_threads)?;
 
-    let started = runtime.block_on(Node::start(config, Extras { security, redis, nats }, plan.seams.clone(), DOORS));
+    let started = runtime.block_on(Node::start(config, extras, plan.seams.clone(), DOORS));
     // After these errors, the store's lock may be another node's.
     let never_opened =
         matches!(started, Err(node_core::Error::Bind { .. } | node_core::Error::Storage(storage::Error::Locked(_))));

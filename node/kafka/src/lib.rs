@@ -14,7 +14,7 @@ use node_core::DoorContext;
 use node_core::access::{Access, Action, Caller, Guarded, Permit};
 use node_core::base::Base;
 use node_core::cluster::{Cluster, ListenerKind, TokenBucket};
-use node_core::config::Limits;
+use node_core::config::{ExtraListener, Limits};
 use node_core::groups::Groups;
 use node_core::listening::{Budget, ClientListener};
 use node_core::log::Log;
@@ -101,6 +101,8 @@ impl Shared {
 struct Client {
     /// The address that the client connected to, which the node advertises unless another is configured.
     via: SocketAddr,
+    /// The listener that the client connected to, unless that is `listeners.kafka`.
+    extra_listener: Option<Arc<ExtraListener>>,
     peer: SocketAddr,
     /// Limits how many topics this connection may auto-create.
     topics: TokenBucket,
@@ -120,6 +122,7 @@ impl Client {
         let peer = stream.peer_addr();
         Self {
             via,
+            extra_listener: stream.extra_listener(),
             peer,
             topics: rooms.cluster.token_bucket(),
             answered: stream.reset_until(),
@@ -189,10 +192,20 @@ impl Call {
         format!("/{}", self.client.peer.ip().to_canonical())
     }
 
-    /// The host, port and rack of a node, as advertised to this client.
+    /// The host, port and rack of a node, as advertised to this client. `None` if the node lacks the client's listener.
     fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
-        let (host, port) = self.rooms().cluster.node_address(node, ListenerKind::Kafka, self.client.via)?;
+        let cluster = &self.rooms().cluster;
+        let (host, port) = match &self.client.extra_listener {
+            Some(extra) => cluster.listener_address(node, &extra.registered_name(), self.client.via)?,
+            None => cluster.node_address(node, ListenerKind::Kafka, self.client.via)?,
+        };
         let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());
         Some((host, port, rack))
+    }
+
+    /// The node for admin requests: the controller's leader if the client can reach it, else this node.
+    fn controller(&self) -> NodeId {
+        let reachable = self.rooms().controller().filter(|node| self.endpoint(*node).is_some());
+        reachable.unwrap_or(self.rooms().node_id())
     }
 }

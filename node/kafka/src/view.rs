@@ -1,5 +1,5 @@
 //! The image, the leaders and the live nodes, read once for each request. Invariant: a dead node is never named as
-//! leader, and neither a dead nor a lagging replica is in the ISR.
+//! leader, nor is one that lacks the client's listener, and neither a dead nor a lagging replica is in the ISR.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use model::{GroupId, NodeId};
 use node_core::base::Leader;
 use wire::kafka::ErrorCode;
 
-use super::Rooms;
+use super::Call;
 use super::api::{NONE, node};
 
 /// The authorized operations where the client has not asked for them.
@@ -18,6 +18,8 @@ pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 pub(super) struct View<L> {
     pub(super) image: Arc<Image>,
     alive: BTreeSet<NodeId>,
+    /// The nodes that lack the client's listener.
+    unreachable: BTreeSet<NodeId>,
     leader: L,
     behind: Behind,
 }
@@ -38,14 +40,22 @@ pub(super) struct PartitionView {
 }
 
 /// The view of this moment.
-pub(super) fn now(rooms: &Rooms) -> View<impl Fn(GroupId) -> Leader + use<>> {
+pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
+    let rooms = call.rooms();
     let image = rooms.image();
     let alive = image.nodes.keys().copied().filter(|node| rooms.is_presumed_alive(*node)).collect();
+    let mut unreachable = BTreeSet::new();
+    if let Some(extra) = &call.client.extra_listener {
+        let name = extra.registered_name();
+        unreachable.extend(image.nodes.values().filter(|node| !node.listeners.contains_key(&name)).map(|node| node.id));
+    }
+
     let lag = rooms.clone();
     let rooms = rooms.clone();
     View {
         image,
         alive,
+        unreachable,
         leader: move |group| rooms.leader(group),
         behind: Box::new(move |group| lag.cluster.behind(group)),
     }
@@ -84,19 +94,23 @@ impl<L: Fn(GroupId) -> Leader> View<L> {
 
     fn partition(&self, index: i32, partition: &Partition) -> PartitionView {
         let known = (self.leader)(partition.group);
-        let leader = self.leader(partition, known);
+        let (error, leader) = match self.leader(partition, known) {
+            None => (ErrorCode::LeaderNotAvailable, NONE),
+            Some(id) if self.unreachable.contains(&id) => (ErrorCode::ListenerNotFound, NONE),
+            Some(id) => (ErrorCode::None, node(id)),
+        };
         let behind = (self.behind)(partition.group);
         let nodes = partition.nodes();
         let numbers =
             |such: &dyn Fn(&NodeId) -> bool| -> Vec<i32> { nodes.iter().copied().filter(such).map(node).collect() };
         PartitionView {
-            error: if leader.is_some() { ErrorCode::None } else { ErrorCode::LeaderNotAvailable },
+            error,
             index,
-            leader: leader.map_or(NONE, node),
+            leader,
             epoch: known.epoch,
             replicas: numbers(&|_| true),
             in_sync: numbers(&|id| self.alive.contains(id) && !behind.contains(id)),
-            offline: numbers(&|id| !self.alive.contains(id)),
+            offline: numbers(&|id| !self.alive.contains(id) || self.unreachable.contains(id)),
         }
     }
 }
@@ -135,7 +149,7 @@ pub(super) mod tests {
             Leader { node: placed.map(|placed| placed.nodes()[0]), epoch: 7 }
         };
         let alive = alive.iter().map(|id| NodeId(*id)).collect();
-        View { image, alive, leader, behind: Box::new(|_| BTreeSet::new()) }
+        View { image, alive, unreachable: BTreeSet::new(), leader, behind: Box::new(|_| BTreeSet::new()) }
     }
 
     #[test]
@@ -170,8 +184,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_single_replica_is_shown_as_leader_before_its_first_report() {
-        let View { image, alive, behind, .. } = view(&[1, 2, 3], &[("t", 1)]);
-        let unheard = View { image, alive, leader: |_| Leader { node: None, epoch: NONE }, behind };
+        let View { image, alive, unreachable, behind, .. } = view(&[1, 2, 3], &[("t", 1)]);
+        let unheard = View { image, alive, unreachable, leader: |_| Leader { node: None, epoch: NONE }, behind };
         let mut partition = unheard.image.topic("t").unwrap().partition(PartitionIndex(0)).unwrap().clone();
         assert_eq!(unheard.partition(0, &partition).error, ErrorCode::LeaderNotAvailable, "one of three will lead");
         partition.replicas = vec![ReplicaId::new(NodeId(2), 1)];

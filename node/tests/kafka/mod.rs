@@ -8,6 +8,7 @@ mod elect;
 mod every_version;
 mod fetch;
 mod groups;
+mod listeners;
 pub mod login;
 mod metadata;
 mod migration;

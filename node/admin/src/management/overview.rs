@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::exchange::ExchangeKind;
 use node_core::access::Caller;
+use node_core::config::ExtraListener;
 use node_core::queues::RABBITMQ_VERSION;
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
@@ -74,6 +75,7 @@ fn listeners(rooms: &Rooms) -> Vec<Value> {
             let protocol = match kind.as_str() {
                 "admin" => "http",
                 "peer" => "clustering",
+                extra if ExtraListener::name_in(extra).is_some() => "kafka",
                 other => other,
             };
             let host = if endpoint.host.is_empty() { "::" } else { &endpoint.host };

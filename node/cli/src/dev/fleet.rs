@@ -354,9 +354,24 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
     arguments.extend(redis.iter().flat_map(|address| ["--redis".to_owned(), address.clone()]));
     arguments.extend(nats.iter().flat_map(|address| ["--nats".to_owned(), address.clone()]));
-    arguments.extend(options.set.iter().flat_map(|setting| ["--set".to_owned(), setting.clone()]));
+    arguments.extend(options.set.iter().flat_map(|setting| ["--set".to_owned(), setting_of(number, setting)]));
     let member = Member { id: number.into(), pid: 0, kafka, admin: format!("http://{admin}"), peer, amqp, redis, nats };
     Node { member, arguments, log: home.join(format!("node-{number}.log")), state: State::Down, child: None }
+}
+
+/// The extra Kafka listeners are set with the ports of node 1, and the other nodes use the following ports.
+fn setting_of(number: u16, setting: &str) -> String {
+    let Some((key, list)) = setting.split_once('=').filter(|(key, _)| key.trim().ends_with(".kafka_extra")) else {
+        return setting.to_owned();
+    };
+    let shifted = |item: &str| {
+        let (start, port) = item.rsplit_once(':')?;
+        let first = port.trim().parse::<u16>().ok().filter(|port| *port != 0)?;
+        Some(format!("{start}:{}", u32::from(first) + u32::from(number) - 1))
+    };
+    // The node words the refusal of an item that is no address.
+    let items: Vec<String> = list.split(',').map(|item| shifted(item).unwrap_or_else(|| item.to_owned())).collect();
+    format!("{key}={}", items.join(","))
 }
 
 /// The last lines of a log.

@@ -1,5 +1,6 @@
 //! Nodes as `node ls` and `node describe` show them to people. A figure that is not known is `-`.
 
+use node_admin::views::NodeDetails;
 use node_core::cluster::NodeReport;
 use node_core::seams::formats::NODE_STATE;
 
@@ -7,8 +8,9 @@ use crate::output::{bytes, pairs};
 use crate::terminal;
 
 /// One row for each node.
-pub fn table(nodes: &[NodeReport]) -> String {
-    let row = |node: &NodeReport| {
+pub fn table(nodes: &[NodeDetails]) -> String {
+    let row = |details: &NodeDetails| {
+        let node = &details.report;
         let state = node.state.as_ref();
         [
             node.id.to_string(),
@@ -45,7 +47,8 @@ pub fn table(nodes: &[NodeReport]) -> String {
 }
 
 /// All that is known of one node.
-pub fn details(node: &NodeReport) -> String {
+pub fn details(details: &NodeDetails) -> String {
+    let node = &details.report;
     let formats = node
         .formats
         .map(|formats| format!("peer {} to {}, storage up to {}", formats.oldest, formats.newest, formats.storage));
@@ -55,6 +58,9 @@ pub fn details(node: &NodeReport) -> String {
         ("duty", node.duty.clone()),
         ("leads", node.leads.to_string()),
         ("kafka", node.kafka.clone()),
+    ];
+    rows.extend(details.kafka_extra.iter().map(|(name, address)| ("kafka extra", format!("{name}://{address}"))));
+    rows.extend([
         ("amqp", known(node.amqp.clone())),
         ("redis", known(node.redis.clone())),
         ("nats", known(node.nats.clone())),
@@ -63,7 +69,7 @@ pub fn details(node: &NodeReport) -> String {
         ("rack", known(node.rack.clone())),
         ("version", version(node)),
         ("formats", known(formats)),
-    ];
+    ]);
     if let Some(state) = &node.state {
         rows.extend([
             ("ready", state.not_ready.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"))),

@@ -1,5 +1,7 @@
 //! How to connect, in five languages, with this cluster's addresses.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 use node_core::cluster::ListenerKind;
 
@@ -19,6 +21,10 @@ pub fn examples(request: &Request) -> Markup {
     let image = request.rooms.image();
     let addresses = |kind| image.nodes.keys().filter_map(|node| request.address(*node, kind)).collect::<Vec<_>>();
     let kafka = addresses(ListenerKind::Kafka).join(",");
+    let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, address) in image.nodes.keys().flat_map(|node| request.extra_addresses(*node)) {
+        extra.entry(name).or_default().push(address);
+    }
     let nearest = |kind| request.address(request.rooms.node_id(), kind).or_else(|| addresses(kind).pop());
     let languages: Vec<_> = EXAMPLES.split("=== ").filter_map(|section| section.split_once('\n')).collect();
     let (chosen, code) = *languages.iter().find(|(name, _)| *name == request.text("language")).unwrap_or(&languages[0]);
@@ -32,6 +38,9 @@ pub fn examples(request: &Request) -> Markup {
             a href=(request.with(&[("language", name)])) aria-current=(*name == chosen) { (name) }
         } }
         (example("With a Kafka client", "$KAFKA", &kafka))
+        @for (name, servers) in &extra {
+            p.note { "Kafka clients of the listener " (name) " connect to " code { (servers.join(",")) } "." }
+        }
         @if let Some(amqp) = nearest(ListenerKind::Amqp) {
             (example("With a RabbitMQ client", "$AMQP", &amqp))
             p.note { "The user guest works only from the node's own machine. From elsewhere, use a configured user." }

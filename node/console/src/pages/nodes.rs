@@ -108,13 +108,18 @@ fn membership(request: &Request, node: &NodeReport) -> Markup {
         ("role", node.role().to_owned()),
         ("rack", optional(node.rack.clone())),
         ("Kafka", address(ListenerKind::Kafka)),
+    ];
+    for (name, address) in request.extra_addresses(node.id) {
+        rows.push(("Kafka extra", format!("{name}://{address}")));
+    }
+    rows.extend([
         ("AMQP", address(ListenerKind::Amqp)),
         ("Redis", address(ListenerKind::Redis)),
         ("NATS", address(ListenerKind::Nats)),
         ("admin", address(ListenerKind::Admin)),
         ("peer", address(ListenerKind::Peer)),
         ("formats", known(formats)),
-    ];
+    ]);
     if !node.cut_from.is_empty() {
         rows.push(("cannot reach nodes", nodes(&node.cut_from)));
     }

@@ -61,7 +61,7 @@ pub struct Ports {
 pub struct Bootstrap {
     config: Config,
     /// The further listeners by their names, with the ports that are bound.
-    optional: BTreeMap<&'static str, Listener>,
+    optional: BTreeMap<String, Listener>,
     ports: Ports,
     peers: Arc<Peers>,
     engine: Arc<dyn storage::Engine>,
@@ -87,7 +87,7 @@ impl Bootstrap {
     /// The storage engine fails.
     pub fn new(
         config: Config,
-        optional: BTreeMap<&'static str, Listener>,
+        optional: BTreeMap<String, Listener>,
         ports: Ports,
         peers: Arc<Peers>,
         engine: Arc<dyn storage::Engine>,
@@ -162,7 +162,7 @@ impl Bootstrap {
             listeners.push(("amqp", endpoint(&amqp.advertise, bind.ip(), port)));
         }
         for (name, Listener { bind, advertise }) in &self.optional {
-            listeners.push((name, endpoint(advertise, bind.ip(), bind.port())));
+            listeners.push((name.as_str(), endpoint(advertise, bind.ip(), bind.port())));
         }
         let endpoint = |(host, port)| model::controller::Endpoint { host, port };
         Registration {

@@ -1,5 +1,5 @@
 //! Reports about the cluster and this node: nodes, addresses, Raft groups, directories. Only reads.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -7,6 +7,8 @@ use model::controller::{Duty, Image, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 
 use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport};
+use crate::config::ExtraListener;
+use crate::config::units::HostPort;
 use crate::router::Led;
 
 impl ListenerKind {
@@ -28,9 +30,14 @@ impl Cluster {
     /// one (`advertise`, or a listener bound to one address). Otherwise it is the peer host for a node on another
     /// machine, and the address of `via` for a node on this one.
     pub fn node_address(&self, node: NodeId, kind: ListenerKind, via: SocketAddr) -> Option<(String, u16)> {
+        self.listener_address(node, kind.name(), via)
+    }
+
+    /// Like [`Self::node_address`], by the listener's name in the node's registration.
+    pub fn listener_address(&self, node: NodeId, registered: &str, via: SocketAddr) -> Option<(String, u16)> {
         let image = self.image.borrow();
         let listeners = &image.nodes.get(&node)?.listeners;
-        let endpoint = listeners.get(kind.name())?;
+        let endpoint = listeners.get(registered)?;
         if !endpoint.host.is_empty() {
             return Some((endpoint.host.clone(), endpoint.port));
         }
@@ -46,6 +53,18 @@ impl Cluster {
             via.to_string()
         };
         Some((host, endpoint.port))
+    }
+
+    /// The addresses of a node's extra Kafka listeners by their names, for a client on this machine.
+    pub fn extra_addresses(&self, node: NodeId) -> BTreeMap<String, String> {
+        let image = self.image();
+        let via = SocketAddr::new(IpAddr::from([127, 0, 0, 1]), 0);
+        let address = |registered: &String| {
+            let name = ExtraListener::name_in(registered)?;
+            let (host, port) = self.listener_address(node, registered, via)?;
+            Some((name.to_owned(), HostPort { host, port }.to_string()))
+        };
+        image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
     }
 
     /// The nodes of the cluster.

@@ -1,9 +1,10 @@
 //! What the configurations of one cluster's nodes must have in common, and where they must differ.
 //! Never shows a secret and never resolves a host name.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::Config;
+use super::{Config, ExtraListener};
 
 /// The configuration of one node.
 pub struct Node {
@@ -13,6 +14,7 @@ pub struct Node {
     pub config: Config,
     /// The setting `secure`.
     pub is_secure: bool,
+    pub kafka_extra: Vec<ExtraListener>,
 }
 
 /// Everything that keeps these nodes from being one cluster. The cluster may have more nodes.
@@ -24,6 +26,8 @@ pub fn conflicts(nodes: &[Node]) -> Vec<String> {
             found.extend(broken.map(|rule| format!("{} and {}: {rule}", earlier.file, node.file)));
         }
     }
+    found.extend(lacking_listeners(nodes));
+
     let founders: Vec<&Node> = nodes.iter().filter(|node| node.config.bootstrap_expect > 1).collect();
     // With more candidates than founders, the files do not say which nodes found the cluster.
     for node in founders.iter().filter(|node| founders.len() <= node.config.bootstrap_expect as usize) {
@@ -37,8 +41,24 @@ pub fn conflicts(nodes: &[Node]) -> Vec<String> {
     found
 }
 
+/// The clients of a listener cannot reach what a node without that listener leads.
+fn lacking_listeners(nodes: &[Node]) -> Vec<String> {
+    let names: BTreeSet<&String> = nodes.iter().flat_map(|node| &node.kafka_extra).map(|extra| &extra.name).collect();
+    let mut found = Vec::new();
+    for name in names {
+        for node in nodes.iter().filter(|node| node.kafka_extra.iter().all(|extra| extra.name != *name)) {
+            found.push(format!("{}: listeners.kafka_extra lacks \"{name}\", which other nodes have", node.file));
+        }
+    }
+    found
+}
+
 fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> {
     let is_only_one_secure = one.is_secure != other.is_secure;
+    let advertised = |node: &Node| -> BTreeSet<String> {
+        node.kafka_extra.iter().filter_map(|extra| extra.listener.advertise.clone()).collect()
+    };
+    let share_extra_address = !advertised(one).is_disjoint(&advertised(other));
     let one = &one.config;
     let other = &other.config;
 
@@ -52,6 +72,7 @@ fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> 
         (one.node_id == other.node_id, "node_id must differ"),
         (peer_address(one) == peer_address(other), "the peer address must differ"),
         (kafka.is_some() && *kafka == other.listeners.kafka.advertise, "advertise.kafka must differ"),
+        (share_extra_address, "advertise.kafka_extra must differ"),
         (!accepts(one, other) || !accepts(other, one), "cluster.secret must be the same"),
         (is_only_one_secure, "secure must be the same"),
         (both_name_cluster && one.cluster_id != other.cluster_id, "cluster_id must be the same"),

@@ -52,12 +52,14 @@ keys! {
     "insecure" node.insecure: "allow public addresses although clients are not authenticated";
     "secure" security.is_secure: "require TLS and logins on this node, and allow public addresses; a new cluster begins closed, with a CA";
     "listeners.kafka" node.listeners.kafka.bind: "address for Kafka clients";
+    "listeners.kafka_extra" kafka_extra.bind: "more addresses for Kafka clients on other networks, each name://address; every node needs the same names";
     "listeners.peer" node.listeners.peer.bind: "address for the other nodes";
     "listeners.admin" node.listeners.admin.bind: "address for HTTP: the console, /v1, /api, /metrics, /livez, /readyz";
     "listeners.amqp" node.listeners.amqp.bind: "address for AMQP 0-9-1 clients; empty = none";
     "listeners.redis" redis.bind: "address for clients of Redis Streams; empty = none";
     "listeners.nats" nats.bind: "address for NATS clients; empty = none";
     "advertise.kafka" node.listeners.kafka.advertise: "host:port advertised to clients; empty = the address that the client connected to";
+    "advertise.kafka_extra" kafka_extra.advertise: "name://host:port advertised to the clients of each extra listener; without one, the address that the client connected to";
     "advertise.peer" node.listeners.peer.advertise: "host:port advertised to the other nodes; empty = listeners.peer";
     "advertise.amqp" node.listeners.amqp.advertise: "AMQP host:port shown to operators; empty = listeners.amqp";
     "advertise.redis" redis.advertise: "host:port advertised to Redis cluster clients; empty = the address that the client connected to";

@@ -4,6 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use super::kafka_extra::KafkaExtra;
 use super::text;
 use super::units::LogFormat;
 use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Security, Storage};
@@ -15,6 +16,7 @@ pub struct Settings {
     pub security: Security,
     pub redis: Redis,
     pub nats: Nats,
+    pub kafka_extra: KafkaExtra,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -53,6 +55,7 @@ impl Default for Settings {
             security: Security::default(),
             redis: Redis::default(),
             nats: Nats::default(),
+            kafka_extra: KafkaExtra::default(),
             secret_file: None,
             token_file: None,
             log_format: LogFormat::Human,

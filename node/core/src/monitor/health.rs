@@ -138,13 +138,14 @@ impl Monitor {
             }
 
             // Nodes on different machines may all listen on loopback, where no client of another node meets them.
-            let is_loopback =
-                report.kafka.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback());
-            if report.alive
-                && !is_loopback
-                && let Some(other) = addresses.insert(&report.kafka, node)
-            {
-                findings.push(Finding::SharedAddress { nodes: [other, node], address: report.kafka.clone() });
+            for address in self.cluster.extra_addresses(report.id).into_values().chain([report.kafka.clone()]) {
+                let is_loopback = address.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback());
+                if report.alive
+                    && !is_loopback
+                    && let Some(other) = addresses.insert(address.clone(), node)
+                {
+                    findings.push(Finding::SharedAddress { nodes: [other, node], address });
+                }
             }
         }
     }

@@ -1,13 +1,17 @@
 //! Binds the listeners of a node, and hands those for clients to the doors that the node is started with.
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use futures::future::{BoxFuture, select_all};
+use futures::{FutureExt, TryFutureExt};
 use tokio::task::JoinSet;
 
 use super::{Addresses, Error};
-use crate::config::{Config, Extras};
+use crate::config::{Config, ExtraListener, Extras};
 use crate::listening::Budget;
 use crate::rooms::Rooms;
-use crate::seams::{Listener, Net, Stop};
+use crate::seams::{Listener, Net, Stop, Stream};
 use crate::tasks::Task;
 
 /// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
@@ -47,9 +51,38 @@ pub(super) struct ClientListeners {
     nats: Option<Box<dyn Listener>>,
 }
 
+/// All Kafka sockets as one listener, so that their clients share one door with its budget, sessions and metrics.
+struct KafkaSockets {
+    /// The address of `listeners.kafka`.
+    address: SocketAddr,
+    sockets: Vec<KafkaSocket>,
+}
+
+struct KafkaSocket {
+    socket: Box<dyn Listener>,
+    extra: Option<Arc<ExtraListener>>,
+}
+
+impl Listener for KafkaSockets {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        // The sockets take turns in being asked first, so that a flood at one keeps nobody out of another.
+        self.sockets.rotate_left(1);
+        let mut accepts = Vec::new();
+        for KafkaSocket { socket, extra } in &mut self.sockets {
+            let extra = extra.clone();
+            accepts.push(socket.accept().map_ok(move |stream| stream.accepted_by(extra)));
+        }
+        select_all(accepts).map(|(accepted, _, _)| accepted).boxed()
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.address)
+    }
+}
+
 /// `extras` gets the addresses that are bound.
 pub(super) async fn bind(config: &Config, extras: &mut Extras, net: &dyn Net) -> Result<Listeners, Error> {
-    let (kafka, kafka_at) = bind_one(net, "kafka clients", config.listeners.kafka.bind).await?;
+    let (kafka, kafka_at) = bind_kafka(net, config.listeners.kafka.bind, &mut extras.kafka_extra).await?;
     let (admin, admin_at) = bind_one(net, "http", config.listeners.admin.bind).await?;
     let (peer, peer_at) = bind_one(net, "other nodes", config.listeners.peer.bind).await?;
     let mut amqp_at = config.listeners.amqp.bind;
@@ -59,6 +92,27 @@ pub(super) async fn bind(config: &Config, extras: &mut Extras, net: &dyn Net) ->
 
     let addresses = Addresses { kafka: kafka_at, admin: admin_at, peer: peer_at, amqp: amqp_at };
     Ok(Listeners { clients: ClientListeners { kafka, admin, amqp, redis, nats }, peer, addresses })
+}
+
+async fn bind_kafka(
+    net: &dyn Net,
+    wanted: SocketAddr,
+    extras: &mut [ExtraListener],
+) -> Result<(Box<dyn Listener>, SocketAddr), Error> {
+    let (first, address) = bind_one(net, "kafka clients", wanted).await?;
+    if extras.is_empty() {
+        return Ok((first, address));
+    }
+
+    let mut sockets = vec![KafkaSocket { socket: first, extra: None }];
+    for extra in extras {
+        let (socket, bound_to) = bind_one(net, "kafka clients (listeners.kafka_extra)", extra.listener.bind).await?;
+        tracing::info!(name = %extra.name, address = %bound_to, "an extra Kafka listener is bound");
+        extra.listener.bind = bound_to;
+        sockets.push(KafkaSocket { socket, extra: Some(Arc::new(extra.clone())) });
+    }
+    let all: Box<dyn Listener> = Box::new(KafkaSockets { address, sockets });
+    Ok((all, address))
 }
 
 /// `address` becomes the one that is bound.

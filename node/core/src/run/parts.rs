@@ -132,7 +132,7 @@ pub(super) fn build_rooms(
         policies: context.policies.clone(),
         tasks: tasks.clone(),
     });
-    let optional = extras.listeners();
+    let optional = extras.all_listeners();
     let mut security = extras.security;
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;

@@ -5,7 +5,6 @@ use model::controller::image::Configs;
 use model::controller::{Command, ConfigResource};
 use node_core::access::Guarded;
 use node_core::cluster::outcome;
-use node_core::config::Config;
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, DEFAULT_TIMEOUT, refuse_twice};
@@ -65,17 +64,21 @@ pub(super) async fn alter<A, T: Guarded>(
     names.into_iter().zip(results).map(|((kind, name), result)| (kind, name, result.err())).collect()
 }
 
-/// The settings of the node's own config file, by the names that Kafka has for them.
-pub(super) fn statics(config: &Config) -> Configs {
-    let kafka = &config.listeners.kafka;
+/// The settings of the node's own config file, by the names that Kafka has for them, with the client's listener.
+pub(super) fn statics(call: &Call) -> Configs {
+    let config = call.rooms().config();
+    let (name, kafka) = match &call.client.extra_listener {
+        Some(extra) => (extra.name.to_ascii_uppercase(), &extra.listener),
+        None => ("PLAINTEXT".to_owned(), &config.listeners.kafka),
+    };
     let bound = kafka.bind.to_string();
     let advertised = kafka.advertise.clone().unwrap_or_else(|| bound.clone());
     let mut statics = Configs::from([
         ("node.id".to_owned(), config.node_id.to_string()),
         ("process.roles".to_owned(), "broker,controller".to_owned()),
         ("log.dirs".to_owned(), config.data.display().to_string()),
-        ("listeners".to_owned(), format!("PLAINTEXT://{bound}")),
-        ("advertised.listeners".to_owned(), format!("PLAINTEXT://{advertised}")),
+        ("listeners".to_owned(), format!("{name}://{bound}")),
+        ("advertised.listeners".to_owned(), format!("{name}://{advertised}")),
         ("log.retention.check.interval.ms".to_owned(), config.storage.retention_check.as_millis().to_string()),
         ("replica.lag.time.max.ms".to_owned(), config.raft.replica_lag_max.as_millis().to_string()),
     ]);

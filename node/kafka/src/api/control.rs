@@ -142,7 +142,7 @@ pub(super) async fn await_leaders<T>(
 
 /// A topic that was deleted meanwhile is not waited for.
 fn is_led(call: &Call, name: &str) -> bool {
-    let view = view::now(call.rooms());
+    let view = view::now(call);
     view.image.topic(name).is_none_or(|topic| view.is_led(topic))
 }
 

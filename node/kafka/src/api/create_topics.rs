@@ -116,7 +116,7 @@ fn success(
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
     let shows_configs = call.rooms().access.may(&call.caller, Operation::DescribeConfigs, &topic);
-    let statics = statics(call.rooms().config());
+    let statics = statics(call);
     let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),
         value: described.value.map(Str::from),

@@ -22,7 +22,7 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
             ..Default::default()
         };
     }
-    let view = view::now(call.rooms());
+    let view = view::now(&call);
     let fenced = |id: NodeId| !view.is_alive(id);
     let nodes = view.image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
     let brokers = nodes.filter_map(|id| {
@@ -37,7 +37,7 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: call.rooms().cluster_id().into(),
-        controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
+        controller_id: node(call.controller()),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => call.operations(Resource::CLUSTER),

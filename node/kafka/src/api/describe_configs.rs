@@ -26,7 +26,7 @@ struct Detail {
 
 pub(crate) async fn answer(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let image = call.rooms().image();
-    let statics = statics(call.rooms().config());
+    let statics = statics(&call);
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let describe = |asked: DescribeConfigsResource| {
         let found = match asked.resource_type {

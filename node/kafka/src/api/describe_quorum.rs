@@ -91,9 +91,14 @@ fn replica(call: &Call, member: &Member) -> ReplicaState {
     }
 }
 
+/// The peer address. The clients of an extra listener get that listener's, since they are on another network.
 fn address(call: &Call, id: NodeId) -> Option<Node> {
-    let (host, port) = call.rooms().cluster.node_address(id, ListenerKind::Peer, call.client.via)?;
-    let listener = Listener { name: CONTROLLER_LISTENER, host: host.into(), port, ..Default::default() };
+    let (name, registered) = match &call.client.extra_listener {
+        Some(extra) => (Str::from(extra.name.to_ascii_uppercase()), extra.registered_name()),
+        None => (CONTROLLER_LISTENER, ListenerKind::Peer.name().to_owned()),
+    };
+    let (host, port) = call.rooms().cluster.listener_address(id, &registered, call.client.via)?;
+    let listener = Listener { name, host: host.into(), port, ..Default::default() };
     Some(Node { node_id: node(id), listeners: vec![listener], ..Default::default() })
 }
 

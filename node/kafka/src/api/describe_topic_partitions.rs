@@ -22,7 +22,7 @@ use crate::view::{self, NO_OPERATIONS, PartitionView, View};
 const PAGE_PARTITIONS_MAX: usize = 2000;
 
 pub(crate) async fn answer(call: Call, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let view = view::now(call.rooms());
+    let view = view::now(&call);
     let asked: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.as_str().to_owned()).collect();
     let from = request.cursor.map(|cursor| (cursor.topic_name.as_str().to_owned(), cursor.partition_index));
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITIONS_MAX);

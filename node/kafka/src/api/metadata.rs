@@ -22,11 +22,13 @@ use crate::view::{self, NO_OPERATIONS, PartitionView, View};
 const EMPTY_IS_NONE_FROM: i16 = 1;
 /// Clients say whether a topic may be created from this version on; before, asking creates.
 const ALLOW_CREATION_FROM: i16 = 4;
+/// Clients know `LISTENER_NOT_FOUND` from this version on.
+const LISTENER_NOT_FOUND_FROM: i16 = 6;
 /// The versions that carry the cluster's authorized operations. Those of topics start at the same version.
 const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
 pub(crate) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {
-    let view = view::now(call.rooms());
+    let view = view::now(&call);
     let brokers = view.living().filter_map(|id| {
         let (host, port, rack) = call.endpoint(id)?;
         let rack = rack.map(Str::from);
@@ -41,7 +43,7 @@ pub(crate) async fn answer(call: Call, request: MetadataRequest) -> MetadataResp
     MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: Some(call.rooms().cluster_id().into()),
-        controller_id: node(call.rooms().controller().unwrap_or(call.rooms().node_id())),
+        controller_id: node(call.controller()),
         cluster_authorized_operations: match CLUSTER_OPERATIONS_IN.contains(&call.version) {
             true if request.include_cluster_authorized_operations => call.operations(Resource::CLUSTER),
             _ => NO_OPERATIONS,
@@ -58,7 +60,8 @@ fn topics(
 ) -> Vec<MetadataResponseTopic> {
     let with_operations = request.include_topic_authorized_operations;
     let shown = |topic: &Topic| {
-        known(view, topic, if with_operations { call.operations(Resource::topic(&topic.name)) } else { NO_OPERATIONS })
+        let operations = if with_operations { call.operations(Resource::topic(&topic.name)) } else { NO_OPERATIONS };
+        known(view, topic, operations, call.version)
     };
     let may_create = request.allow_auto_topic_creation || call.version < ALLOW_CREATION_FROM;
     let all = match &request.topics {
@@ -87,20 +90,29 @@ fn name_asked(asked: &MetadataRequestTopic) -> Option<&Str> {
     asked.name.as_ref().filter(|_| asked.topic_id == Uuid::ZERO)
 }
 
-fn known(view: &View<impl Fn(GroupId) -> Leader>, topic: &Topic, operations: i32) -> MetadataResponseTopic {
+fn known(
+    view: &View<impl Fn(GroupId) -> Leader>,
+    topic: &Topic,
+    operations: i32,
+    version: i16,
+) -> MetadataResponseTopic {
     MetadataResponseTopic {
         name: Some(topic.name.clone().into()),
         topic_id: uuid(topic.id),
         is_internal: topic.is_internal(),
-        partitions: view.partitions(topic).map(partition).collect(),
+        partitions: view.partitions(topic).map(|seen| partition(seen, version)).collect(),
         topic_authorized_operations: operations,
         ..Default::default()
     }
 }
 
-fn partition(view: PartitionView) -> MetadataResponsePartition {
+fn partition(view: PartitionView, version: i16) -> MetadataResponsePartition {
+    let error = match view.error {
+        ErrorCode::ListenerNotFound if version < LISTENER_NOT_FOUND_FROM => ErrorCode::LeaderNotAvailable,
+        error => error,
+    };
     MetadataResponsePartition {
-        error_code: view.error.code(),
+        error_code: error.code(),
         partition_index: view.index,
         leader_id: view.leader,
         leader_epoch: view.epoch,

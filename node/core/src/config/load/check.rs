@@ -1,13 +1,16 @@
 //! What cannot be said of one value alone: ranges, relations between timings, binds that would be open to the world.
 //! Each finding names the source of the value to change.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::{Loaded, Problem};
+use crate::config::kafka_extra::{EXTRA_LISTENERS_MAX, KafkaExtra, Named};
 use crate::config::units::{ByteSize, HostPort, show_duration};
 use crate::config::{Listeners, Secret};
 
+const EXTRA: &str = "listeners.kafka_extra";
+const ADVERTISE_EXTRA: &str = "advertise.kafka_extra";
 const REFUSED_HINT: &str = "bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network";
 
 /// Everything wrong with a configuration whose single values are well formed.
@@ -16,6 +19,7 @@ pub fn check(loaded: &Loaded) -> Vec<Problem> {
     findings.identity();
     findings.security();
     findings.listeners();
+    findings.extra_listeners();
     findings.sizes();
     findings.timings();
     findings.found
@@ -94,6 +98,7 @@ impl Findings<'_> {
         let config = &self.loaded.settings.node;
         let Listeners { kafka, peer, admin, amqp } = &config.listeners;
         let is_secure = self.loaded.settings.security.is_secure;
+        let extras = self.loaded.settings.kafka_extra.listeners();
         let mut all = vec![
             ("listeners.kafka", "advertise.kafka", kafka.bind, &kafka.advertise),
             ("listeners.peer", "advertise.peer", peer.bind, &peer.advertise),
@@ -104,6 +109,7 @@ impl Findings<'_> {
         all.extend(redis.bind.map(|bind| ("listeners.redis", "advertise.redis", bind, &redis.advertise)));
         let nats = &self.loaded.settings.nats;
         all.extend(nats.bind.map(|bind| ("listeners.nats", "advertise.nats", bind, &nats.advertise)));
+        all.extend(extras.iter().map(|extra| (EXTRA, ADVERTISE_EXTRA, extra.listener.bind, &extra.listener.advertise)));
         self.expect((1..=16 << 20).contains(&nats.payload_bytes_max), "nats.payload_bytes_max", || {
             "must be from 1B to 16MiB".to_owned()
         });
@@ -121,7 +127,8 @@ impl Findings<'_> {
                 };
                 format!("{address} is reachable from other machines and {who}; {hint}{REFUSED_HINT}")
             });
-            let twin = all[..i].iter().find(|(_, _, other, _)| *other == address && address.port() != 0);
+            let clashes = |other: SocketAddr| other == address || (key == EXTRA && overlap(other, address));
+            let twin = all[..i].iter().find(|(_, _, other, _)| clashes(*other) && address.port() != 0);
             self.expect(twin.is_none(), key, || {
                 format!("{address} is already taken by {}", twin.map_or("another listener", |twin| twin.0))
             });
@@ -135,6 +142,38 @@ impl Findings<'_> {
         self.expect(!peer.bind.ip().is_unspecified() || peer.advertise.is_some(), "advertise.peer", || {
             format!("listeners.peer is {}, which other nodes cannot connect to; set this node's host:port", peer.bind)
         });
+    }
+
+    fn extra_listeners(&mut self) {
+        let settings = &self.loaded.settings;
+        let KafkaExtra { bind, advertise } = &settings.kafka_extra;
+        self.expect(bind.len() <= EXTRA_LISTENERS_MAX, EXTRA, || {
+            format!("a node can have {EXTRA_LISTENERS_MAX} extra listeners, not {}", bind.len())
+        });
+        self.names_differ(EXTRA, bind);
+        self.names_differ(ADVERTISE_EXTRA, advertise);
+
+        let mut taken = Vec::from_iter(settings.node.listeners.kafka.advertise.clone());
+        for Named { name, address } in advertise {
+            self.expect(bind.iter().any(|bound| bound.name == *name), ADVERTISE_EXTRA, || {
+                format!("{EXTRA} has no listener \"{name}\"")
+            });
+            let Some(address) = address else { continue };
+            self.expect(is_dialable(&address.host), ADVERTISE_EXTRA, || {
+                format!("clients cannot connect to {address}; give \"{name}\" the host by which they reach this node")
+            });
+            self.expect(!taken.contains(&address.to_string()), ADVERTISE_EXTRA, || {
+                format!("{address} is advertised for two listeners; give \"{name}\" an address of its own")
+            });
+            taken.push(address.to_string());
+        }
+    }
+
+    fn names_differ<T>(&mut self, key: &str, list: &[Named<T>]) {
+        for (i, Named { name, .. }) in list.iter().enumerate() {
+            let is_first = list[..i].iter().all(|earlier| earlier.name != *name);
+            self.expect(is_first, key, || format!("the name \"{name}\" is there twice"));
+        }
     }
 
     fn sizes(&mut self) {
@@ -178,6 +217,19 @@ impl Findings<'_> {
             "must be 2s or more: replicas are looked at once a second".to_owned()
         });
     }
+}
+
+/// Whether one of the two takes the other's port on all addresses.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    one.port() == other.port()
+        && one.is_ipv4() == other.is_ipv4()
+        && (one.ip().is_unspecified() || other.ip().is_unspecified())
+}
+
+/// Whether `host` names one machine, and fits into a registration and a certificate.
+fn is_dialable(host: &str) -> bool {
+    let is_any = host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    !is_any && is_host(host) && host.is_ascii() && host.len() <= model::limits::NAME_BYTES_MAX
 }
 
 fn is_host(name: &str) -> bool {

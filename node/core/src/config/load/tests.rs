@@ -80,6 +80,44 @@ fn a_secret_opens_the_peer_port_to_other_machines_and_is_never_printed() {
 }
 
 #[test]
+fn extra_kafka_listeners_are_read_by_name_and_printed() {
+    let mut sources = with_file("listeners.kafka_extra = ['HOST://127.0.0.1:19092', 'b://[::1]:2', 'c://[::1]:3']");
+    sources.variables = vec![("FLOTILLA__ADVERTISE__KAFKA_EXTRA".to_owned(), "b://, host://localhost:1".to_owned())];
+    let first = load(&sources).expect("valid");
+    let listeners = first.settings.kafka_extra.listeners();
+    let told: Vec<_> = listeners.iter().map(|it| (it.name.as_str(), it.listener.advertise.as_deref())).collect();
+    assert_eq!(told, [("host", Some("localhost:1")), ("b", None), ("c", None)]);
+
+    let second = load(&with_file(&first.print())).expect("printed form is valid");
+    assert_eq!(format!("{:?}", first.settings), format!("{:?}", second.settings));
+}
+
+#[test]
+fn a_wrong_extra_kafka_listener_is_refused_in_words() {
+    let eleven: Vec<String> = (1..=11).map(|port| format!("n{port}://127.0.0.1:{port}")).collect();
+    let eleven = eleven.join(",");
+    for (bind, advertise, words) in [
+        ("127.0.0.1:1", "", "\"name://host:port\" is expected"),
+        ("a b://127.0.0.1:1", "", "must have 1 to 32 letters"),
+        ("SASL_SSL://127.0.0.1:1", "", "turns on neither TLS nor logins"),
+        ("a://:1", "", "an address such as"),
+        ("a://127.0.0.1:1,A://127.0.0.1:2", "", "the name \"a\" is there twice"),
+        ("a://10.0.0.1:1", "", "10.0.0.1:1 is reachable from other machines"),
+        ("a://0.0.0.0:9092", "", "already taken by listeners.kafka"),
+        ("a://127.0.0.1:1,b://127.0.0.1:1", "", "already taken by listeners.kafka_extra"),
+        (eleven.as_str(), "", "10 extra listeners, not 11"),
+        ("a://127.0.0.1:1", "b://h:1", "has no listener \"b\""),
+        ("a://127.0.0.1:1", "a://h", "\"host:port\" is expected"),
+        ("a://127.0.0.1:1", "a://0.0.0.0:1", "clients cannot connect to 0.0.0.0:1"),
+        ("a://127.0.0.1:1,b://127.0.0.1:2", "a://h:1,b://h:1", "advertised for two listeners"),
+    ] {
+        let text = format!("listeners.kafka_extra = '{bind}'\nadvertise.kafka_extra = '{advertise}'");
+        let problems = load(&with_file(&text)).expect_err(words).to_string();
+        assert!(problems.contains(words), "{problems}");
+    }
+}
+
+#[test]
 fn broken_toml_is_named_by_line() {
     let problems = load(&with_file("node_id = 1\nrack = \"a\nlisteners = [\n")).expect_err("must be refused");
     assert!(problems.0.iter().all(|problem| matches!(problem.source, Source::File { .. })));
