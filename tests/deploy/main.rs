@@ -54,6 +54,12 @@ fn every_alert_has_a_firing_and_a_quiet_case() {
 }
 
 #[test]
+#[ignore = "test-all: needs root"]
+fn clients_on_two_networks_share_a_group_through_a_killed_node() {
+    long("networks.py", "group");
+}
+
+#[test]
 #[ignore = "test-long: needs prometheus and root"]
 fn outages_of_real_nodes_fire_their_alerts() {
     long("alerts.py", "live");

@@ -1,0 +1,136 @@
+"""Kafka clients on two networks, each of which reaches only its own listener, share a group through a killed node."""
+
+import ctypes
+import json
+import os
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from common import BINARY, BRIDGE, CLONE_NEWNET, WORK, add_host, isolate, run, until
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+NODES = 3
+PARTITIONS = 6
+GATEWAY = "10.78.0.254"
+INSIDE = (BRIDGE, 19092)
+OUTSIDE = (GATEWAY, 29092)
+SETTINGS = [
+    "insecure=true",
+    "cluster.secret=the secret of two networks",
+    f"listeners.kafka_extra=inside://{BRIDGE}:{INSIDE[1]},outside://{GATEWAY}:{OUTSIDE[1]}",
+]
+
+
+def add_outside() -> str:
+    """Adds a network namespace without a route to the bridge."""
+    run("ip", "netns", "add", "outside")
+    run("ip", "link", "add", "gateway", "up", "type", "veth", "peer", "eth0", "netns", "outside")
+    run("ip", "address", "add", f"{GATEWAY}/24", "dev", "gateway")
+    run("ip", "-n", "outside", "-batch", "-", input="link set eth0 up\naddress add 10.78.0.1/24 dev eth0")
+    return "outside"
+
+
+@contextmanager
+def entered(namespace: str) -> Iterator[None]:
+    """Threads and processes that start meanwhile stay in the namespace, and so do a client's sockets."""
+    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as there:
+        assert ctypes.CDLL(None).setns(there.fileno(), CLONE_NEWNET) == 0
+        try:
+            yield
+        finally:
+            assert ctypes.CDLL(None).setns(home.fileno(), CLONE_NEWNET) == 0
+
+
+class Side:
+    """A producer and a member of the group. Both use TLS, and check the address in each node's certificate."""
+
+    def __init__(self, namespace: str, own: tuple[str, int], other: tuple[str, int]) -> None:
+        self.name = namespace
+        self.read: set[str] = set()
+        addresses = {f"{own[0]}:{own[1] + node}" for node in range(NODES)}
+        bootstrap = ",".join(addresses)
+        settings = {"bootstrap.servers": bootstrap, "security.protocol": "ssl", "ssl.ca.location": f"{WORK}/ca.pem"}
+        member = {"group.id": "shared", "auto.offset.reset": "earliest", "heartbeat.interval.ms": 500}
+        with entered(namespace), socket.socket() as probe:
+            assert probe.connect_ex(other) != 0, f"{namespace} reaches the other listener"
+            run(BINARY, "topic", "describe", "orders", "-b", bootstrap)
+            self.producer = Producer(settings | {"enable.idempotence": True})
+            self.consumer = Consumer(settings | member | {"auto.commit.interval.ms": 200})
+            self.consumer.subscribe(["orders"])
+
+        def told() -> set[str]:
+            return {f"{node.host}:{node.port}" for node in self.producer.list_topics(timeout=60).brokers.values()}
+
+        until(lambda: told() == addresses, f"{namespace} is told its own addresses", period=0.1)
+
+    def send(self, phase: str) -> set[str]:
+        values = [f"{phase} {self.name} {partition}" for partition in range(PARTITIONS)]
+        for partition, value in enumerate(values):
+            self.producer.produce("orders", value, partition=partition)
+        return set(values)
+
+    def poll(self) -> None:
+        for record in self.consumer.consume(100, 0.05):
+            assert not record.error(), record.error()
+            self.read.add(record.value().decode())
+
+    def committed(self) -> int:
+        partitions = [TopicPartition("orders", partition) for partition in range(PARTITIONS)]
+        try:
+            return sum(max(found.offset, 0) for found in self.consumer.committed(partitions, timeout=5))
+        except KafkaException:
+            return 0
+
+
+def share(sides: list[Side], phase: str) -> None:
+    """Both sides write to every partition. Each member reads some of it, and the group commits all of it."""
+
+    def holds(condition: Callable[[], bool]) -> bool:
+        for side in sides:
+            side.poll()
+        return condition()
+
+    def is_balanced() -> bool:
+        return all(len(side.consumer.assignment()) == PARTITIONS // 2 for side in sides)
+
+    until(lambda: holds(is_balanced), "each member has half of the partitions", period=0)
+    sent = sides[0].send(phase) | sides[1].send(phase)
+    until(lambda: holds(lambda: sent <= sides[0].read | sides[1].read), f"all is read {phase} the kill", period=0)
+    assert all(side.read & sent for side in sides), "one member has read everything"
+    total = len(sides[0].read | sides[1].read)
+    until(lambda: holds(lambda: all(side.committed() >= total for side in sides)), "all is committed", period=0)
+
+
+def expect(cluster: subprocess.Popen, event: str) -> None:
+    assert any(json.loads(line)["event"] == event for line in cluster.stdout), f"the cluster ended before `{event}`"
+
+
+if __name__ == "__main__":
+    isolate()
+    os.environ["FLOTILLA_CONTEXTS"] = f"{WORK}/contexts.toml"
+    inside, outside = add_host(1), add_outside()
+    command = [BINARY, "dev", "--plain", f"--nodes={NODES}", f"--data={WORK}/data", *(f"--set={it}" for it in SETTINGS)]
+    cluster = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    expect(cluster, "ready")
+    run(BINARY, "tls", "init", f"--token-file={WORK}/data/node-1/admin.token")
+    (WORK / "ca.pem").write_text(run(BINARY, "tls", "ca"))
+    run(BINARY, "cluster", "config", "set", "group.initial.rebalance.delay.ms=0")
+    with entered(outside):
+        run(BINARY, "topic", "create", "orders", "-p", str(PARTITIONS), "-b", f"{GATEWAY}:{OUTSIDE[1]}")
+
+    sides = [Side(inside, INSIDE, OUTSIDE), Side(outside, OUTSIDE, INSIDE)]
+    share(sides, "before")
+
+    admin = AdminClient({"bootstrap.servers": "127.0.0.1:9092"})
+    coordinator = admin.describe_consumer_groups(["shared"])["shared"].result().coordinator.id
+    print(f"kill {coordinator}", file=cluster.stdin, flush=True)
+    expect(cluster, "killed")
+    share(sides, "after")
+
+    for side in sides:
+        assert side.producer.flush(60) == 0
+        side.consumer.close()
+    cluster.communicate("stop\n")
