@@ -1,6 +1,6 @@
 # Three nodes, Prometheus and Grafana on one machine, on the ports of `make dev`. `make image` builds the image.
-# Kafka's clients dial the address that a node advertises. All services share one network namespace, so that 127.0.0.1 is right
-# both on the host and in the containers. Give your own services `network_mode: service:network` too.
+# All services share one network namespace. The host, and a service with `network_mode: service:network`, dial it as 127.0.0.1.
+# Any other container dials it as `flotilla`, and Kafka as flotilla:19092, since port 9092 advertises 127.0.0.1.
 # The cluster requires neither TLS nor logins, so its ports are published on 127.0.0.1 only.
 name: flotilla
 
@@ -23,7 +23,7 @@ x-cluster: &cluster
   FLOTILLA__BOOTSTRAP_EXPECT: "3"
   FLOTILLA__CLUSTER__THREE_REPLICAS_FOR_TWO: "true"
   FLOTILLA__INSECURE: "true"
-  FLOTILLA__ADMIN__HOSTS: localhost,127.0.0.1
+  FLOTILLA__ADMIN__HOSTS: localhost,127.0.0.1,flotilla
   FLOTILLA__AMQP__USERS: guest:guest
 
 services:
@@ -33,6 +33,8 @@ services:
     entrypoint: [sleep, infinity]
     stop_signal: SIGKILL
     healthcheck: { disable: true }
+    networks:
+      default: { aliases: [flotilla] }
     ports:
       - 127.0.0.1:9092-9094:9092-9094 # Kafka
       - 127.0.0.1:5672-5674:5672-5674 # AMQP
@@ -51,6 +53,8 @@ services:
       FLOTILLA__LISTENERS__ADMIN: 0.0.0.0:9640
       FLOTILLA__LISTENERS__PEER: 127.0.0.1:9740
       FLOTILLA__ADVERTISE__KAFKA: 127.0.0.1:9092
+      FLOTILLA__LISTENERS__KAFKA_EXTRA: containers://0.0.0.0:19092
+      FLOTILLA__ADVERTISE__KAFKA_EXTRA: containers://flotilla:19092
       FLOTILLA_BOOTSTRAP: 127.0.0.1:9092
       FLOTILLA_ADMIN: 127.0.0.1:9640
 
@@ -65,6 +69,8 @@ services:
       FLOTILLA__LISTENERS__ADMIN: 0.0.0.0:9641
       FLOTILLA__LISTENERS__PEER: 127.0.0.1:9741
       FLOTILLA__ADVERTISE__KAFKA: 127.0.0.1:9093
+      FLOTILLA__LISTENERS__KAFKA_EXTRA: containers://0.0.0.0:19093
+      FLOTILLA__ADVERTISE__KAFKA_EXTRA: containers://flotilla:19093
       FLOTILLA_BOOTSTRAP: 127.0.0.1:9093
       FLOTILLA_ADMIN: 127.0.0.1:9641
 
@@ -79,6 +85,8 @@ services:
       FLOTILLA__LISTENERS__ADMIN: 0.0.0.0:9642
       FLOTILLA__LISTENERS__PEER: 127.0.0.1:9742
       FLOTILLA__ADVERTISE__KAFKA: 127.0.0.1:9094
+      FLOTILLA__LISTENERS__KAFKA_EXTRA: containers://0.0.0.0:19094
+      FLOTILLA__ADVERTISE__KAFKA_EXTRA: containers://flotilla:19094
       FLOTILLA_BOOTSTRAP: 127.0.0.1:9094
       FLOTILLA_ADMIN: 127.0.0.1:9642
 

@@ -1,17 +1,21 @@
 """Builds the image with buildah, and runs it alone, as the compose file says, and as a StatefulSet would. Needs no container engine."""
 
+import ctypes
 import itertools
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
-from common import BINARY, BRIDGE, DEPLOY, WORK, add_host, get, isolate, load, run, succeeds, until
-from manifests import NODES, SECRET, SET, Pod
+from common import BINARY, BRIDGE, CLONE_NEWNET, DEPLOY, WORK, add_host, get, isolate, load, run, succeeds, until
+from manifests import ALIAS, NODES, SECRET, SET, Pod, published_ports, rendered
 
 RESOLVER = WORK / "resolv.conf"
 # How long a pod's name leads nowhere, or to its old address.
@@ -43,6 +47,46 @@ class Container:
         return succeeds(*self.enter, "sh", "-c", self.config["Healthcheck"]["Test"][1])
 
 
+class Outside:
+    """A network namespace with nothing but loopback, from which only published ports lead to the containers."""
+
+    def __init__(self) -> None:
+        run("ip", "netns", "add", "outside")
+        run("ip", "-n", "outside", "link", "set", "lo", "up")
+        self.enter = ["nsenter", "--net=/run/netns/outside"]
+
+    def publish(self, port: int, target: tuple[str, int]) -> None:
+        def listen() -> socket.socket:
+            with open("/run/netns/outside") as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0
+            return socket.create_server(("127.0.0.1", port))
+
+        def copy(source: socket.socket, sink: socket.socket) -> None:
+            with suppress(OSError):
+                while data := source.recv(65536):
+                    sink.sendall(data)
+                sink.shutdown(socket.SHUT_WR)
+
+        def serve(listener: socket.socket) -> None:
+            while True:
+                ends = listener.accept()[0], socket.create_connection(target)
+                for direction in (ends, ends[::-1]):
+                    threading.Thread(target=copy, args=direction, daemon=True).start()
+
+        # Only the pool's thread enters the namespace, and the socket stays there.
+        with ThreadPoolExecutor() as pool:
+            threading.Thread(target=serve, args=[pool.submit(listen).result()], daemon=True).start()
+
+
+def add_name(name: str, address: str) -> None:
+    (WORK / "etc-hosts").write_text(f"127.0.0.1 localhost\n{address} {name}\n")
+    run("mount", "--bind", WORK / "etc-hosts", "/etc/hosts")
+
+
+def advertised(kcat: list[str]) -> list[str]:
+    return sorted(broker["name"] for broker in json.loads(run(*kcat, "-L", "-J", "-m", "30"))["brokers"])
+
+
 def build() -> None:
     RESOLVER.write_text(f"nameserver {BRIDGE}\n")
     storage = WORK / "storage.conf"
@@ -71,12 +115,35 @@ def alone() -> None:
     assert run("kcat", "-b", BRIDGE, "-C", "-t", "hello", "-e", "-q") == "hi"
 
 
+def serves_host_and_containers(node: Container) -> None:
+    """Clients on the host, in an ordinary container and in the nodes' namespace write to every node, and read each other."""
+    host, container = Outside(), ["nsenter", f"--net=/run/netns/{add_host(1)}"]
+    for port in published_ports():
+        host.publish(port, (BRIDGE, port))
+    add_name(ALIAS, BRIDGE)
+    run(*node.enter, "flotilla", "topic", "create", "places", "--partitions", "3")
+
+    places = {"host": (host.enter, "127.0.0.1", 9092), "container": (container, ALIAS, 19092), "shared": ([], "127.0.0.1", 9092)}
+    clients = {}
+    for place, (enter, name, port) in places.items():
+        run(*enter, "curl", "--fail", "--silent", "--noproxy", "*", f"http://{name}:9640/v1/cluster")
+        clients[place] = kcat = [*enter, "kcat", "-b", f"{name}:{port}"]
+        addresses = [f"{name}:{port + index}" for index in range(3)]
+        until(lambda: advertised(kcat) == addresses, f"the nodes advertise {addresses}")
+        for partition in "012":
+            run(*kcat, "-P", "-t", "places", "-p", partition, input=f"{place}\n", timeout=120)
+    for place, kcat in clients.items():
+        read = run(*kcat, "-G", place, "-X", "auto.offset.reset=earliest", "-c", "9", "-q", "places", timeout=120)
+        assert sorted(read.split()) == sorted([*places] * 3), place
+
+
 def compose() -> None:
     build()
     nodes = [Container(service["environment"]) for service in NODES]
     processes = [subprocess.Popen(node.enter + node.default_command) for node in nodes]
     until(lambda: all(node.is_healthy() for node in nodes), "the health checks pass")
     run(*nodes[1].enter, "flotilla", "cluster", "health", "--wait")
+    serves_host_and_containers(nodes[0])
     # A published port arrives from outside loopback.
     with load([BRIDGE]):
         processes[2].terminate()
@@ -89,8 +156,8 @@ class RunningPod(Pod):
 
     numbers = itertools.count(1)
 
-    def __init__(self, ordinal: int) -> None:
-        super().__init__(ordinal)
+    def __init__(self, ordinal: int, stateful_set: dict = SET) -> None:
+        super().__init__(ordinal, stateful_set)
         self.files, self.address = Container(self.env), ""
 
     def start(self) -> None:
@@ -202,6 +269,29 @@ def rolling() -> None:
     names.services.remove("flotilla.trial")  # helm uninstall
     names.publish()
     assert [hook.wait(60) for hook in hooks.values()] == [0, 0]
+
+
+def exposed() -> None:
+    """A client that reaches only the pod's Service finds its host in the certificate, and needs a login."""
+    external = {"enabled": True, "type": "NodePort", "hostPattern": "kafka-{ordinal}.test"}
+    release = rendered(values={"replicas": 1, "secure": True, "external": external})
+    build()
+    pod = RunningPod(0, release["StatefulSet/flotilla"])
+    pod.start()
+    pod.await_probe("readinessProbe")
+    password = run(*pod.enter, "flotilla", "user", "add", "ann", "--role", "admin")
+    (WORK / "ca.pem").write_text(run(*pod.enter, "flotilla", "tls", "ca"))
+
+    outside, [port] = Outside(), release["Service/flotilla-0-external"]["ports"]
+    outside.publish(port["nodePort"], (pod.address, pod.ports[port["targetPort"]]))
+    add_name("kafka-0.test", "127.0.0.1")
+    tls = ["-Xsecurity.protocol=ssl", f"-Xssl.ca.location={WORK}/ca.pem", "-Xssl.endpoint.identification.algorithm=https"]
+    login = ["-Xsecurity.protocol=sasl_ssl", "-Xsasl.mechanism=PLAIN", "-Xsasl.username=ann", f"-Xsasl.password={password}"]
+    anonymous = [*outside.enter, "kcat", "-b", "kafka-0.test:30000", *tls]
+    assert advertised(anonymous + login) == ["kafka-0.test:30000"]
+    run(*anonymous, *login, "-P", "-t", "hello", input="hi\n", timeout=120)
+    assert run(*anonymous, *login, "-C", "-t", "hello", "-e", "-q", timeout=120) == "hi"
+    assert not succeeds(*anonymous, "-L", "-m", "2")
 
 
 if __name__ == "__main__":

@@ -118,3 +118,9 @@ fn the_compose_nodes_form_a_cluster() {
 fn a_stateful_set_rolls_under_load() {
     long("containers.py", "rolling");
 }
+
+#[test]
+#[ignore = "test-long: needs helm and root"]
+fn an_exposed_pod_serves_a_client_outside() {
+    long("containers.py", "exposed");
+}

@@ -6,7 +6,9 @@ The metrics that the mounted rules and dashboard name are checked in node/core/s
 import os
 import re
 import shutil
+import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
@@ -21,6 +23,7 @@ SECRET = {
 RENDER = ["helm", "template", "flotilla", DEPLOY / "helm/flotilla"]
 SERVICES = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
 NODES = [SERVICES[f"node{number}"] for number in (1, 2, 3)]
+[ALIAS] = SERVICES["network"]["networks"]["default"]["aliases"]
 
 
 def objects(text: str) -> dict[str, dict]:
@@ -39,7 +42,7 @@ class Pod:
         self.spec = stateful_set["template"]["spec"]
         [self.container] = self.spec["containers"]
         self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
-        self.pre_stop = self.container["lifecycle"]["preStop"]["exec"]["command"]
+        self.pre_stop = self.container["lifecycle"]["preStop"]["exec"]["command"] if "lifecycle" in self.container else []
         self.env: dict[str, str] = {}
         fields = {"metadata.name": f"flotilla-{ordinal}", "metadata.namespace": "trial", "metadata.labels['zone']": "north"}
         for variable in self.container["env"]:
@@ -67,20 +70,26 @@ def answers(path: str) -> None:
     until(lambda: get(os.environ["FLOTILLA_ADMIN"] + path), f"{path} answers")
 
 
-def compose_fits() -> None:
-    published = set()
+def published_ports() -> Iterator[int]:
     for mapping in SERVICES["network"]["ports"]:
         host, outer, inner = mapping.split(":")
         assert host == "127.0.0.1" and outer == inner, mapping
         ends = [int(port) for port in inner.split("-")]
-        published |= {f"0.0.0.0:{port}" for port in range(ends[0], ends[-1] + 1)}
+        yield from range(ends[0], ends[-1] + 1)
+
+
+def compose_fits() -> None:
+    published = {f"0.0.0.0:{port}" for port in published_ports()}
     [scrape] = yaml.safe_load((DEPLOY / "prometheus.yml").read_text())["scrape_configs"]
     for index, service in enumerate(NODES):
         env = service["environment"]
         node = settings([BINARY, "server", "--config", DEPLOY / "container/node.toml"], env)
         kafka, admin = (node[f"listeners.{name}"].replace("0.0.0.0", "127.0.0.1") for name in ("kafka", "admin"))
         assert node["node_id"] == index + 1 and node["listeners.peer"] == node["seeds"][index]
+        assert node["listeners.peer"] == f"127.0.0.1:{9740 + index}", "existing volumes hold this address"
         assert kafka == node["advertise.kafka"] == env["FLOTILLA_BOOTSTRAP"]
+        [extra] = node["listeners.kafka_extra"]
+        assert node["advertise.kafka_extra"] == [extra.replace("0.0.0.0", ALIAS)] and ALIAS in node["admin.hosts"]
         assert admin == scrape["static_configs"][0]["targets"][index] == env["FLOTILLA_ADMIN"]
         assert service["volumes"] == [f"node{index + 1}:{node['data']}"]
         for name in ("kafka", "amqp", "admin"):
@@ -150,8 +159,59 @@ def notes_and_racks() -> None:
     assert not succeeds(*RENDER, "--set=rackLabel=zone,racks={a}")
 
 
+def exposes(external: dict, addresses: list[str]) -> None:
+    """Each pod advertises its address, and its Service and the NetworkPolicy lead from there to the listener."""
+    release = rendered(values={"secure": True, "racks": ["a"], "external": {"enabled": True} | external})
+    assert len(release) == len(PLAIN) + len(addresses)
+    for ordinal, address in enumerate(addresses):
+        pod, service = Pod(ordinal, release["StatefulSet/flotilla"]), release[f"Service/flotilla-{ordinal}-external"]
+        node, [port] = settings(pod.command, pod.env), service["ports"]
+        target = pod.ports[port["targetPort"]]
+        assert node["advertise.kafka_extra"] == [f"external://{address}"] and node["advertise.kafka"] == f"{pod.host}:9092"
+        assert node["listeners.kafka_extra"] == [f"external://0.0.0.0:{target}"]
+        assert service["type"] == external.get("type", "LoadBalancer")
+        assert address.endswith(f":{port['nodePort' if service['type'] == 'NodePort' else 'port']}")
+        assert service["selector"] == {"statefulset.kubernetes.io/pod-name": pod.env["POD"]}
+        assert service.get("loadBalancerSourceRanges") == external.get("sourceRanges")
+    assert release["NetworkPolicy/flotilla"]["ingress"] == PLAIN["NetworkPolicy/flotilla"]["ingress"] + [{"ports": [{"port": target}]}]
+
+
+def external() -> None:
+    assert rendered("--set=external=null") == rendered("--set=external.hosts={a}") == PLAIN
+    exposes({"hostPattern": "k{ordinal}.test"}, ["k0.test:9092", "k1.test:9092", "k2.test:9092"])
+    exposes({"hosts": ["a", "192.0.2.1", "c", "spare"], "port": 443, "sourceRanges": ["192.0.2.0/24"]}, ["a:443", "192.0.2.1:443", "c:443"])
+    exposes({"type": "NodePort", "hostPattern": "a"}, ["a:30000", "a:30001", "a:30002"])
+
+    enabled = "--set=external.enabled=true,external.insecure=true,external.hosts={a,b,c}"
+    assert "a:9092,b:9092,c:9092" in notes(enabled) and "WARNING" not in notes(enabled)
+    annotations = {"external": {"annotations": {"name": "{ordinal}.{host}", "internal": True}}}
+    *_, last = yaml.safe_load_all(run(*RENDER, enabled, "--show-only=templates/services.yaml", "--values=-", input=yaml.dump(annotations)))
+    assert last["metadata"]["annotations"] == {"name": "2.c", "internal": "true"}
+
+    for mistake, words in {
+        "external.insecure=false": "neither TLS nor logins",
+        "external.insecure=no": "neither TLS nor logins",
+        "external.enabled=yes": "true or false",
+        "external.type=ClusterIP": "LoadBalancer or NodePort",
+        "external.hosts=a": "Give a list",
+        "external.hosts=null": "Set either",
+        "external.hostPattern=a": "Set either",
+        "replicas=4": "3 of 4 pods",
+        "external.hosts={a,b,c:9092}": "without scheme and port",
+        "external.hosts=null,external.hostPattern=a": "Two pods would advertise a:9092",
+        "external.port=0": "from 1 to 65535",
+        "external.port=kafka": "from 1 to 65535",
+        "external.type=NodePort,external.port=65534": "from 1 to 65533",
+        "external.type=NodePort,external.sourceRanges={192.0.2.0/24}": "only a LoadBalancer",
+        "settings.listeners.kafka_extra=a://0.0.0.0:1": "would replace",
+    }.items():
+        refusal = subprocess.run([*RENDER, enabled, "--set", mistake], capture_output=True, text=True)
+        assert refusal.returncode != 0 and words in refusal.stderr, (mistake, refusal.stderr)
+
+
 def chart() -> None:
     notes_and_racks()
+    external()
     assert rendered() == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
     nested = ["--set=settings.runtime.workers=4", "--set=settings.log.level=null"]

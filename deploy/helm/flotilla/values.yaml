@@ -25,6 +25,25 @@ nats:
   # Serves clients of NATS and JetStream on port 4222: see docs/nats.md.
   enabled: false
 
+external:
+  # Serves Kafka's clients outside Kubernetes: each pod gets a Service, and a listener that advertises the pod's host below.
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The names or IPv4 addresses that clients dial. Set one of the two: the hosts of pod 0, 1, 2 and so on,
+  hosts: []
+  # or a pattern, for example "kafka-{ordinal}.example.com". With NodePort, pods may share a host.
+  hostPattern: ""
+  # The port of every load balancer, or the node port of pod 0, to which pod N adds N. Empty: 9092, or node port 30000.
+  # By default, Kubernetes allows node ports from 30000 to 32767.
+  port: ""
+  # Of each Service. In their values, {ordinal} and {host} stand for those of the pod.
+  annotations: {}
+  # The networks that a load balancer admits, for example [203.0.113.0/24]. Empty: all.
+  sourceRanges: []
+  # true: exposes the nodes although `secure` is false. Whoever reaches an open cluster can read, write and delete everything.
+  insecure: false
+
 metrics:
   # Serves /metrics without TLS and login, whatever the cluster requires. A scraper that follows the pods' annotations needs that.
   public: false

@@ -84,6 +84,7 @@
 {{- $whole = concat $whole (list "global" "enabled") }}
 {{- $sections := dict "image" (list "repository" "tag" "pullSecrets") "tls" (list "secretName" "names") "storage" (list "size" "className") }}
 {{- $sections = merge $sections (dict "redis" (list "enabled") "nats" (list "enabled") "metrics" (list "public")) }}
+{{- $_ := set $sections "external" (list "enabled" "type" "hosts" "hostPattern" "port" "annotations" "sourceRanges" "insecure") }}
 {{- $unknown := list }}
 {{- range $name, $value := .Values }}
 {{- if and (hasKey $sections $name) (kindIs "map" $value) }}

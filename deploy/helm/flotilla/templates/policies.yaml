@@ -23,3 +23,7 @@ spec:
             matchLabels: {{ include "flotilla.labels" . }}
     - from: {{ toJson .Values.clients }}
       ports: [{ port: 9092 }, { port: 5672 }, { port: 9640 }{{ range include "flotilla.optionalPorts" . | fromJson }}, { port: {{ . }} }{{ end }}]
+    {{- if include "flotilla.external" . | fromJson }}
+    # From anywhere: a load balancer or a node port hides the client's address.
+    - ports: [{ port: 19092 }]
+    {{- end }}

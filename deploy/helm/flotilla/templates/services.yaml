@@ -27,3 +27,31 @@ spec:
   ports:
     - { name: kafka, port: 9092 }
     - { name: peer, port: 9740 }
+{{- $external := include "flotilla.external" . | fromJson }}
+{{- range $ordinal, $address := $external.addresses }}
+{{- $pod := printf "%s-%d" $.Release.Name $ordinal }}
+{{- $host := splitList ":" $address | first }}
+{{- $port := splitList ":" $address | last }}
+---
+# Kafka's clients outside Kubernetes reach one pod here. The cluster tells them which, so readiness does not count.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $pod }}-external
+  labels: {{ include "flotilla.labels" $ }}
+  {{- with $.Values.external.annotations }}
+  annotations:
+    {{- range $key, $value := . }}
+    {{ quote $key }}: {{ kindIs "string" $value | ternary $value (toJson $value) | replace "{ordinal}" (toString $ordinal) | replace "{host}" $host | quote }}
+    {{- end }}
+  {{- end }}
+spec:
+  type: {{ $external.type }}
+  publishNotReadyAddresses: true
+  {{- with $.Values.external.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector: { statefulset.kubernetes.io/pod-name: {{ $pod }} }
+  ports:
+    - { name: kafka, port: {{ $port }}, targetPort: kafka-external{{ if eq $external.type "NodePort" }}, nodePort: {{ $port }}{{ end }} }
+{{- end }}

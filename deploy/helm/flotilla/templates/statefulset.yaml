@@ -18,6 +18,11 @@
 {{- $pick := "rack() { shift $((${POD##*-} % $#)); echo \"$1\"; }" }}
 {{- $exportRack = printf "%s; export FLOTILLA__RACK=\"$(rack '%s')\"; " $pick (join "' '" .) | replace "'" "''" }}
 {{- end }}
+{{- $external := include "flotilla.external" . | fromJson }}
+{{- $exportAddress := "" }}
+{{- with $external }}
+{{- $exportAddress = printf "export FLOTILLA__ADVERTISE__KAFKA_EXTRA=\"external://%s\"; " .advertise }}
+{{- end }}
 {{- $seeds := list }}
 {{- range until $founders }}
 {{- $seeds = append $seeds (printf "%s-%d.$(DOMAIN):9740" $.Release.Name .) }}
@@ -72,7 +77,7 @@ spec:
       containers:
         - name: flotilla
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          command: [sh, -c, '{{ $exportRack }}exec flotilla server --node-id $((${POD##*-} + 1)) "$@"', sh]
+          command: [sh, -c, '{{ $exportRack }}{{ $exportAddress }}exec flotilla server --node-id $((${POD##*-} + 1)) "$@"', sh]
           args:
             - --data=/var/lib/flotilla
             - --kafka=0.0.0.0:9092
@@ -91,6 +96,9 @@ spec:
             {{- range $listener, $port := include "flotilla.optionalPorts" . | fromJson }}
             - --{{ $listener }}=0.0.0.0:{{ $port }}
             - --set=advertise.{{ $listener }}=$(POD).$(DOMAIN):{{ $port }}
+            {{- end }}
+            {{- if $external }}
+            - --set=listeners.kafka_extra=external://0.0.0.0:19092
             {{- end }}
             {{- range $key, $value := include "flotilla.settings" . | fromJson }}
             - {{ printf "--set=%s=%s" $key $value | quote }}
@@ -116,6 +124,9 @@ spec:
               valueFrom: { secretKeyRef: { name: {{ $secret }}, key: amqp.users, optional: true } }
           ports:
             - { name: kafka, containerPort: 9092 }
+            {{- if $external }}
+            - { name: kafka-external, containerPort: 19092 }
+            {{- end }}
             - { name: amqp, containerPort: 5672 }
             {{- range $listener, $port := include "flotilla.optionalPorts" . | fromJson }}
             - { name: {{ $listener }}, containerPort: {{ $port }} }
