@@ -15,6 +15,7 @@ use crate::{assert_has, until};
 
 pub const VIOLATION: &str = "Authorization Violation";
 pub const REVOKED: &str = "User Authentication Revoked";
+const STALE: &str = "Stale Connection";
 
 /// One node with a NATS port, which is ready.
 pub fn site(settings: &[&str]) -> Site {
@@ -62,23 +63,27 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
     let node = site.node();
     let refusal = |login: Value| Nats::plain(node.nats()).unwrap().connect(login).err().expect("a refusal");
     assert_eq!(flags(node), [""; 0]);
-    let ca = site.init_tls();
+    assert_has(&site.as_owner("tls init"), "warning: nats.js");
+    site.write("ca.pem", &site.as_owner("tls ca"));
+    let ca = site.path("ca.pem");
     site.add_user("ann", "none");
     assert_eq!(flags(node), ["auth_required", "tls_available"]);
 
-    // A login that fails does not make a stranger, even where strangers are served.
+    // A name that is no user's makes a stranger. A wrong password does not, even where strangers are served.
     let mut stranger = Nats::anonymous(node.nats()).unwrap();
+    let mut named = enter(node, "bob").unwrap();
     assert_eq!(refusal(json!({"user": "ann", "pass": "wrong"})), VIOLATION);
     assert_eq!(refusal(json!({"auth_token": password_of("ann")})), VIOLATION);
     for switch in ["tls", "login"] {
         let listed = site.fails(&format!("{switch} require --dry-run {OWNER}"));
         assert_has(&listed, "ANONYMOUS from 127.0.0.1, at the nats port of node 1");
+        assert_has(&listed, "\"bob\" as ANONYMOUS from 127.0.0.1");
     }
 
     let mut plain = enter(node, "ann").unwrap();
     let mut kept = encrypted(node.nats(), &ca, None).connect(login_of("ann")).unwrap();
     site.as_owner("login require --force");
-    assert_eq!(stranger.receive().unwrap_err(), REVOKED);
+    assert_eq!([stranger.receive(), named.receive()].map(Result::unwrap_err), [STALE, STALE]);
     plain.flush().unwrap();
     std::thread::scope(|threads| {
         for login in [
@@ -97,7 +102,7 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
 
     site.as_owner("tls require --force");
     assert_eq!(flags(node), ["auth_required", "tls_required"]);
-    assert_eq!(plain.receive().unwrap_err(), REVOKED);
+    assert_eq!(plain.receive().unwrap_err(), STALE);
     assert_has(&refusal(login_of("ann")), "TLS Required");
     kept.flush().unwrap();
     encrypted(node.nats(), &ca, None).connect(login_of("ann")).unwrap();
@@ -184,9 +189,11 @@ fn a_user_that_is_removed_or_loses_its_virtual_host_is_sent_away() {
     site.as_owner("user grant ann --vhost shop --read .*");
     let mut stranger = Nats::anonymous(node.nats()).unwrap();
     let [mut at_root, mut at_shop] = ["ann", "shop:ann"].map(|name| enter(node, name).unwrap());
+    site.add_user("bob", "none");
+    let mut ungranted = enter(node, "bob").unwrap();
 
     site.as_owner("acl mode closed --force");
-    assert_eq!(stranger.receive().unwrap_err(), REVOKED);
+    assert_eq!([stranger.receive(), ungranted.receive()].map(Result::unwrap_err), [STALE, STALE]);
     site.as_owner("user revoke ann --vhost shop");
     assert_eq!([at_shop.receive(), at_shop.receive()].map(Result::unwrap_err), [REVOKED, DROPPED]);
     assert_eq!(enter(node, "shop:ann").err().unwrap(), VIOLATION);

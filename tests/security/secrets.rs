@@ -77,12 +77,13 @@ fn errors(site: &Site, admin: &Who) -> String {
     }
     for login in [
         json!({"user": "ann", "pass": MISTYPED}),
-        json!({"user": MISTYPED, "pass": "ann"}),
         json!({"auth_token": MISTYPED}),
         json!({"user": "ann", "protocol": MISTYPED}),
     ] {
         errors += &Nats::plain(node.nats()).unwrap().connect(login).err().expect("the login is refused");
     }
+    Nats::plain(node.nats()).unwrap().connect(json!({"user": MISTYPED, "pass": "ann"})).unwrap().flush().unwrap();
+    errors += &site.fails("login require --dry-run --user ann");
     errors += &site.get(&Who::token(MISTYPED), "/v1/users").expect(401).body;
     site.write("mistyped", MISTYPED);
     errors += &site.fails("topic ls --user ann --password-file mistyped");

@@ -78,6 +78,7 @@ pub async fn tls(options: TlsOptions) -> anyhow::Result<ExitCode> {
         TlsVerb::Init => {
             let changed = post(address, "/v1/tls/init", &json!({})).await?.json()?;
             say(format, &changed, "the cluster has a CA: give clients what `flotilla tls ca` prints")?;
+            warn("nats.js begins TLS unasked at its next connection: give it the CA, or `tls: null` for plain text");
         }
         TlsVerb::Ca => {
             let pem = http::download(address, "/v1/tls/ca").await?.unwrap_or_default();

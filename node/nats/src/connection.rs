@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
-use model::controller::security::Resource;
-use node_core::access::Read;
+use model::controller::security::{Authorization, Resource};
+use node_core::access::{AccessError, Read};
 use node_core::cluster::RegisteredConnection;
 use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
@@ -18,7 +18,7 @@ use wire::nats::error_line;
 use super::client::Client;
 use super::info::{Greeting, Situation};
 use super::input::Input;
-use super::login::{LoggedIn, log_in};
+use super::login::{LoggedIn, TRY_AGAIN, log_in};
 use super::{LISTENER, Shared};
 
 /// The clients of a drained node are closed one by one within this time, so that they do not all arrive at once.
@@ -55,7 +55,7 @@ async fn converse(
     stop: &Stop,
 ) -> Result<(), String> {
     let LoggedIn { stream, session, options, greeting, told } = logged_in;
-    let _visit = session.access().visit(&session.caller);
+    let _visit = session.access().visit_as(&session.caller, &options.user, &options.pass);
     registered.set_name(options.name.as_str().unwrap_or_default());
     registered.note_login(&session.caller, &session.vhost);
     let closed = registered.closed();
@@ -69,7 +69,7 @@ async fn converse(
         let mut has_left = false;
         let ended = tokio::select! {
             biased;
-            why = client.session.access().revoked(|| may_stay(&client)) => Err(why),
+            why = shut_out(&client) => Err(why.to_owned()),
             () = client.output.cut_off() => Ok(()),
             // No error line tells why: clients give up for good at one that they do not know.
             _why = closed => Ok(()),
@@ -124,11 +124,25 @@ async fn run_jobs(mut begun: mpsc::UnboundedReceiver<BoxFuture<'_, ()>>) {
     }
 }
 
-fn may_stay(client: &Client) -> Result<(), String> {
+/// Waits until a change of security refuses the client, and returns the error for it. A switch may be undone, and a
+/// client may have what it takes at its next attempt, so only a revocation gets the error that ends nats.py for good.
+async fn shut_out(client: &Client) -> &'static str {
+    const REVOKED: &str = "User Authentication Revoked";
     let access = client.session.access();
-    let is_let_in = access.admits(&client.session.caller).is_ok()
-        && access.authorize(&client.session.caller, Read, Resource::vhost(&client.session.vhost)).is_ok();
-    if is_let_in { Ok(()) } else { Err("User Authentication Revoked".to_owned()) }
+    let caller = &client.session.caller;
+    let mut was_closed = false;
+    loop {
+        let changes = access.changes();
+        let is_closed = access.switches().authorization == Authorization::Closed;
+        match access.admits(caller) {
+            Ok(()) if access.authorize(caller, Read, Resource::vhost(&client.session.vhost)).is_ok() => {}
+            Ok(()) if was_closed => return REVOKED,
+            Err(AccessError::UserRemoved) => return REVOKED,
+            Ok(()) | Err(_) => return TRY_AGAIN,
+        }
+        was_closed = is_closed;
+        access.changed_since(changes).await;
+    }
 }
 
 /// Tells the client of changes among the nodes, from its first PONG on. Ends when the client should go to another node,

@@ -43,7 +43,7 @@ pub async fn follow(shared: &Shared) {
     }
 }
 
-pub fn has_logins(shared: &Shared) -> bool {
+fn has_logins(shared: &Shared) -> bool {
     shared.rooms.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
 }
 

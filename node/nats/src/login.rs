@@ -12,12 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use wire::nats::{self, LINE_BYTES_MAX, Next, Operation, error_line};
 
-use super::info::{Greeting, has_logins};
+use super::info::Greeting;
 use super::{LISTENER, Shared, json};
 
 /// How long a client has to log in, if it must. A wrong password alone takes half a second.
 const LOGIN_WITHIN: Duration = Duration::from_secs(10);
 const VIOLATION: &str = "Authorization Violation";
+/// The one error after which nats.py, nats.go and nats.js all connect again.
+pub const TRY_AGAIN: &str = "Stale Connection";
 
 /// The fields of CONNECT that count.
 #[derive(Deserialize)]
@@ -33,8 +35,8 @@ pub struct Options {
     pub protocol: u8,
     /// What the client calls itself, if that is text.
     pub name: serde_json::Value,
-    user: String,
-    pass: String,
+    pub user: String,
+    pub pass: String,
     auth_token: String,
     nkey: String,
     jwt: String,
@@ -139,15 +141,15 @@ async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Sub
 
     let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
     let (vhost, user) = named.unwrap_or((DEFAULT_VHOST, &options.user));
-    // A cluster without logins ignores a name and a password, as nats-server does.
-    let principal = match if has_logins(shared) { user } else { "" } {
-        "" => Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone())),
-        user => access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), PasswordSource::Users).await,
+    // nats-server without logins ignores a name and a password, so many addresses hold some.
+    let principal = if user.is_empty() || access.ignores_name(user).await {
+        Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone()))
+    } else {
+        access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), PasswordSource::Users).await
     };
     let caller = match principal {
         Ok(principal) => caller.as_principal(principal),
-        // Clients give up for good after a violation, and connect again after this.
-        Err(AccessError::Unsure) => return Err("Stale Connection".to_owned()),
+        Err(AccessError::Unsure) => return Err(TRY_AGAIN.to_owned()),
         Err(_) => return Err(VIOLATION.to_owned()),
     };
     if let Err(refusal) = access.admits(&caller) {

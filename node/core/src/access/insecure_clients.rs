@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Access, Caller};
+use super::{Access, Caller, Principal};
 use crate::peer::security::InsecureClient;
 
 const VISITORS_MAX: usize = 1_000;
@@ -53,10 +53,21 @@ impl InsecureClients {
 impl Access {
     /// Notes that `caller` is being served.
     pub fn visit(&self, caller: &Caller) -> InsecureClientGuard {
+        self.visit_as(caller, "", "")
+    }
+
+    /// Like [`Self::visit`], and lists an anonymous caller with the `name` that it gave, unless that may be a secret:
+    /// a token comes without a `password`, and swapped fields have a user's name there.
+    pub fn visit_as(&self, caller: &Caller, name: &str, password: &str) -> InsecureClientGuard {
+        let is_shown = !name.is_empty() && !password.is_empty() && self.principal(password).is_none();
+        let name = match &caller.principal {
+            Principal::Anonymous if is_shown => format!("\"{:.64}\" as ANONYMOUS", name.escape_debug().to_string()),
+            principal => principal.to_string(),
+        };
         let client = InsecureClient {
             address: caller.address.ip().to_canonical().to_string(),
             door: caller.door.listener.to_owned(),
-            name: caller.principal.to_string(),
+            name,
             lacks_tls: caller.lacks_tls(),
             lacks_login: caller.principal.lacks_login(),
         };

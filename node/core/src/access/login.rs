@@ -66,6 +66,16 @@ impl Access {
         })
     }
 
+    /// Whether `name` counts as no login, at a door whose clients send a name although the cluster asks for none.
+    pub async fn ignores_name(&self, name: &str) -> bool {
+        let is_ignored = || !self.switches().requires_login() && self.principal(name).is_none();
+        if is_ignored() && !self.image().security().users.is_empty() {
+            // The user may be newer than this node's image.
+            self.is_current().await;
+        }
+        is_ignored()
+    }
+
     async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: PasswordSource) -> Option<Principal> {
         let name = str::from_utf8(name).ok()?;
         if let Some(user) = self.image().security().users.get(name) {
