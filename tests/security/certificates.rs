@@ -1,7 +1,10 @@
 //! The certificates of nodes and of clients: the operator's files, the cluster's CA, and logins by certificate.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use harness::Servers;
 use serde_json::json;
@@ -9,7 +12,7 @@ use serde_json::json;
 use crate::amqp::{self, Amqp};
 use crate::curl::{NO_ANSWER, Who};
 use crate::site::{OWNER, Site, private_key, text_below};
-use crate::{assert_has, nats, until};
+use crate::{PATIENCE, assert_has, nats, until};
 
 const OF_CA: &str = "-subj /CN=ca -addext basicConstraints=critical,CA:TRUE";
 const OF_NODE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1";
@@ -153,4 +156,18 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     for certificate in [&ann, &of_cluster] {
         site.get(&encrypted.showing(certificate), "/v1/topics").expect(401);
     }
+}
+
+#[test]
+fn a_handshake_has_the_time_that_the_setting_gives() {
+    let site = Site::started(&["tls.handshake_timeout=11s"]);
+    site.init_tls();
+
+    // The AMQP port has a limit of its own, of 10 s.
+    let began = Instant::now();
+    let mut slow = TcpStream::connect(site.node().amqp()).unwrap();
+    slow.set_read_timeout(Some(PATIENCE)).unwrap();
+    slow.write_all(&[0x16, 0x03]).unwrap();
+    assert_eq!(slow.read(&mut [0]).unwrap(), 0);
+    assert!(began.elapsed() >= Duration::from_secs(11));
 }

@@ -88,7 +88,8 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
 /// Runs the TLS handshake, if there is one. A client without the TLS that is required never gets to send its password.
 async fn open(stream: Stream, shared: &Shared) -> Result<(Stream, Caller), String> {
     let access = &shared.rooms.access;
-    let opened = timeout(HANDSHAKE, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
+    let within = access.open_timeout(HANDSHAKE);
+    let opened = timeout(within, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
     let (stream, caller) = opened.map_err(|error| error.to_string())?;
     access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal).to_string())?;
     Ok((stream, caller))

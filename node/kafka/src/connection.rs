@@ -126,7 +126,7 @@ async fn converse(
         stop.stopped().await;
         timeout(FIRST_REQUEST, client.answered.wait()).await
     });
-    let patience = if access.switches().requires_login() { login::WITHIN } else { IDLE };
+    let patience = if access.switches().requires_login() { access.open_timeout(login::WITHIN) } else { IDLE };
     let (stream, mut caller) = tokio::select! {
         biased;
         opened = timeout(patience, Box::pin(access.open(stream, LISTENER))) => match opened {

@@ -85,7 +85,7 @@ pub async fn log_in(mut stream: Stream, id: u64, shared: &Shared, has_place: boo
         std::io::Result::Ok((stream, caller, options))
     };
     let within = if switches.requires_login() || !has_place { LOGIN_WITHIN } else { Duration::MAX };
-    let opened = timeout(within, opening).await.map_err(|_| "Authentication Timeout")?;
+    let opened = timeout(access.open_timeout(within), opening).await.map_err(|_| "Authentication Timeout")?;
     let (mut stream, caller, options) = opened.map_err(|error| error.to_string())?;
 
     let admitted = match options {

@@ -41,11 +41,12 @@ async fn open(
 
     // A pool opens connections long before it uses them.
     let is_in_a_hurry = !has_place || access.switches().requires_login();
+    let within = if has_place { access.open_timeout(LOGIN_WITHIN) } else { LINGER };
     let opened = tokio::select! {
         biased;
         opened = access.open(stream, LISTENER) => opened,
         () = stop.stopped() => return End::Closed,
-        () = sleep(if has_place { LOGIN_WITHIN } else { LINGER }), if is_in_a_hurry => return End::Closed,
+        () = sleep(within), if is_in_a_hurry => return End::Closed,
     };
     let (stream, mut caller) = match opened {
         Ok(opened) => opened,

@@ -15,8 +15,6 @@ use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
 use crate::seams::Stream;
 
-/// The time limit of a TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
 const NO_CERTIFICATE: &str = "this node has no certificate: run `flotilla tls init`, or set tls.certificate";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,15 +121,21 @@ impl Access {
             certified: None,
             decisions: Arc::default(),
         };
-        if !begins_tls(&mut stream).await? {
+        let within = self.settings().handshake_timeout;
+        if !begins_tls(&mut stream, within).await? {
             return Ok((stream, plain));
         }
 
         let handshake = async { self.tls_server().ok_or(io::Error::other(NO_CERTIFICATE))?.accept(stream).await };
-        let accepted = timeout(HANDSHAKE, handshake).await.unwrap_or_else(|late| Err(late.into()));
+        let accepted = timeout(within, handshake).await.unwrap_or_else(|late| Err(late.into()));
         let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, "TLS fails: ", error))?;
         let certified = certificate.and_then(|der| self.name_in(&der));
         Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
+    }
+
+    /// A door's `limit` for [`Self::open`], raised so that it cuts no handshake short.
+    pub fn open_timeout(&self, limit: Duration) -> Duration {
+        limit.max(self.settings().handshake_timeout)
     }
 
     fn name_in(&self, certificate: &[u8]) -> Option<String> {
@@ -160,11 +164,11 @@ impl Access {
 }
 
 /// Leaves the bytes in the stream.
-async fn begins_tls(stream: &mut Stream) -> io::Result<bool> {
+async fn begins_tls(stream: &mut Stream, within: Duration) -> io::Result<bool> {
     let mut first = [0; 2];
     let mut count = stream.read(&mut first).await?;
     if count == 1 && first[0] == wire::tls::HANDSHAKE[0] {
-        count += timeout(HANDSHAKE, stream.read(&mut first[1..])).await??;
+        count += timeout(within, stream.read(&mut first[1..])).await??;
     }
     stream.put_back(&first[..count]);
     Ok(first == wire::tls::HANDSHAKE)

@@ -73,6 +73,7 @@ keys! {
     "tls.names" security.names: "more host names and addresses for a certificate that the cluster's CA signs";
     "tls.client_ca" security.client_ca: "PEM file with the CA whose certificates log clients in; empty = none do";
     "tls.user_from" security.user_from: "the part of a client's certificate that names its user: cn, san or subject";
+    "tls.handshake_timeout" security.handshake_timeout: "how long a client's TLS handshake may take; the HTTP listener waits 30 s at most";
     "login.lifetime" security.login_lifetime: "a Kafka client must log in again after this; 0s = never";
     "metrics.public" security.has_public_metrics: "serve /metrics without TLS and login, whatever the cluster requires";
     "amqp.users" node.listeners.amqp.users: "users of AMQP and /api until logins are required, each name:password; empty = guest:guest from this machine; never printed";

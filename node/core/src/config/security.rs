@@ -7,7 +7,7 @@ use super::Secret;
 use super::units::{Raw, Setting};
 
 /// The default has no certificate files and no fixed token.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Security {
     /// The node requires TLS and logins whatever the cluster's switches say, and a cluster that it founds is closed.
     pub is_secure: bool,
@@ -21,10 +21,29 @@ pub struct Security {
     /// The CA whose certificates log clients in.
     pub client_ca: Option<PathBuf>,
     pub user_from: UserFrom,
+    /// How long a client's TLS handshake may take.
+    pub handshake_timeout: Duration,
     /// Counts like the node token, unless empty.
     pub token: Secret,
     /// How long the login of a Kafka client lasts; zero: for ever.
     pub login_lifetime: Duration,
+}
+
+impl Default for Security {
+    fn default() -> Self {
+        Self {
+            is_secure: false,
+            has_public_metrics: false,
+            certificate: None,
+            key: None,
+            names: Vec::new(),
+            client_ca: None,
+            user_from: UserFrom::default(),
+            handshake_timeout: Duration::from_secs(5),
+            token: Secret::default(),
+            login_lifetime: Duration::ZERO,
+        }
+    }
 }
 
 /// The part of a client's certificate that names its user.

@@ -88,6 +88,7 @@ impl Findings<'_> {
         for name in &security.names {
             self.expect(is_host(name) && name.is_ascii(), "tls.names", || no_host(name));
         }
+        self.expect(!security.handshake_timeout.is_zero(), "tls.handshake_timeout", || "must be above 0s".to_owned());
         let lifetime = security.login_lifetime;
         self.expect(lifetime.is_zero() || lifetime >= Duration::from_secs(1), "login.lifetime", || {
             "must be 1s or more, or 0s for never".to_owned()
