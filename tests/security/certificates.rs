@@ -17,6 +17,7 @@ use crate::{PATIENCE, assert_has, nats, until};
 const OF_CA: &str = "-subj /CN=ca -addext basicConstraints=critical,CA:TRUE";
 const OF_NODE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1";
 const OF_ANN: &str = "-subj /O=Shop/CN=ann -addext subjectAltName=DNS:ann.example.com";
+const WITH_EMAIL: &str = "emailAddress=eve@example.com,CN=eve";
 
 /// Makes the file `name` with a key and its certificate. `options` are those of `openssl req`.
 fn issue(site: &Site, name: &str, options: &str) -> PathBuf {
@@ -81,7 +82,8 @@ fn new_certificate_files_are_used_without_a_restart_and_broken_ones_are_not() {
     broken.servers.node(1).kill();
     broken.servers.start(1);
     until("the node gives up", || broken.servers.node(1).ended().is_some_and(|status| !status.success()));
-    assert_has(&broken.node().said(0), "tls.certificate, tls.key or tls.client_ca: the certificate cannot be used");
+    assert_has(&broken.node().said(0), "tls.certificate, tls.key or tls.client_ca: the key in");
+    assert_has(&broken.node().said(0), "node.pem belongs to no certificate in");
 }
 
 #[test]
@@ -112,7 +114,7 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     site.set("FLOTILLA__TLS__CLIENT_CA", client_ca.display());
     site.restart();
     let ca = site.init_tls();
-    for name in ["ann", "ann.example.com", "CN=ann,O=Shop"] {
+    for name in ["ann", "ann.example.com", "CN=ann,O=Shop", WITH_EMAIL] {
         site.as_owner(&format!("user add {name} --role viewer --no-password"));
     }
     let bob = site.add_user("bob", "viewer").trusting(&ca);
@@ -129,6 +131,10 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     let _open = external(&site, Some(&ann)).unwrap();
     until("ann is connected", || site.get(&bob, "/api/connections").json()[0]["user"] == "ann");
     assert_eq!(nats_refusal(Some(&ann)), None);
+
+    issue(&site, "as-ca.pem", &format!("{OF_CA} -CA client-ca.pem"));
+    assert_has(&site.fails("node ls --ca ca.pem --cert as-ca.pem"), "as-ca.pem is a CA's (CA:TRUE)");
+    until("the node says why", || site.audit().contains("the certificate of the client is a CA's"));
 
     let unknown = issue(&site, "eve.pem", "-subj /CN=eve -addext subjectAltName=DNS:ann -CA client-ca.pem");
     site.get(&encrypted.showing(&unknown), "/v1/topics").expect(401);
@@ -150,6 +156,9 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
         site.restart();
         assert_eq!(site.get(&encrypted.showing(&ann), "/api/whoami").json()["name"], name);
     }
+    let of_eve = "-subj /CN=eve/emailAddress=eve@example.com -addext subjectAltName=DNS:eve -CA client-ca.pem";
+    let eve = issue(&site, "eve.pem", of_eve);
+    assert_eq!(site.get(&encrypted.showing(&eve), "/api/whoami").json()["name"], WITH_EMAIL);
 
     site.servers.node(1).environment.clear();
     site.restart();

@@ -125,6 +125,7 @@ pub fn tls(bytes: &[u8]) {
     }
     if let Some(certificate) = wire::tls::Certificate::read(bytes) {
         let _ = (certificate.common_name(), certificate.subject(), certificate.dns_name());
+        let _ = (certificate.is_ca(), certificate.has_p521_key(), certificate.has_key(bytes));
     }
 }
 

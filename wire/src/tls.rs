@@ -1,5 +1,5 @@
-//! The little that a node reads of TLS by itself: whether a connection begins with a handshake, and the names and the
-//! end of a certificate (RFC 5280). Never: verifies anything. The TLS library has done that, and keeps these to itself.
+//! The little that a node reads of TLS by itself: whether a connection begins with a handshake, and the names, times
+//! and kind of a certificate (RFC 5280). Never: verifies anything. The TLS library does, and keeps these to itself.
 
 /// The first bytes of a client that speaks TLS. No plain protocol of ours begins like that.
 pub const HANDSHAKE: [u8; 2] = [0x16, 0x03];
@@ -17,9 +17,11 @@ const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 const DNS_NAME: u8 = 0x82;
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+const P521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
 
-/// The attributes that RFC 4514 gives a short name, by object identifier.
-const ATTRIBUTES: [(&[u8], &str); 9] = [
+/// The attributes that RFC 4514 gives a short name, and then those with OpenSSL's, by object identifier.
+const ATTRIBUTES: [(&[u8], &str); 17] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
     (&[0x55, 4, 7], "L"),
@@ -29,13 +31,25 @@ const ATTRIBUTES: [(&[u8], &str); 9] = [
     (&[0x55, 4, 11], "OU"),
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
+    (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], "emailAddress"),
+    (&[0x55, 4, 4], "SN"),
+    (&[0x55, 4, 5], "serialNumber"),
+    (&[0x55, 4, 12], "title"),
+    (&[0x55, 4, 15], "businessCategory"),
+    (&[0x55, 4, 17], "postalCode"),
+    (&[0x55, 4, 42], "GN"),
+    (&[0x55, 4, 97], "organizationIdentifier"),
 ];
 
 /// The parts of an X.509 certificate that say who holds it, and how long.
 pub struct Certificate<'a> {
-    /// The end of its validity, as `YYYYMMDDHHMMSSZ`.
+    /// The start and the end of its validity, as `YYYYMMDDHHMMSSZ`.
+    pub not_before: String,
     pub not_after: String,
+    pub is_version_1: bool,
+    issuer: &'a [u8],
     subject: &'a [u8],
+    public_key: &'a [u8],
     extensions: &'a [u8],
 }
 
@@ -43,18 +57,45 @@ impl<'a> Certificate<'a> {
     /// `None` if `der` is no certificate.
     #[must_use]
     pub fn read(der: &'a [u8]) -> Option<Self> {
-        let mut fields = Der(Der(Der(der).expect(SEQUENCE)?).expect(SEQUENCE)?).skip_while(|(tag, _)| *tag == VERSION);
-        // Behind the serial number, the signature's algorithm and the issuer.
-        let (_, validity) = fields.nth(3)?;
+        let mut fields = Der(Der(Der(der).expect(SEQUENCE)?).expect(SEQUENCE)?).peekable();
+        let is_version_1 = fields.next_if(|(tag, _)| *tag == VERSION).is_none();
+        // Behind the serial number and the signature's algorithm.
+        let (_, issuer) = fields.nth(2)?;
+        let mut validity = Der(fields.next()?.1).map(|(tag, value)| time(tag, value));
         let (_, subject) = fields.next()?;
+        let (_, public_key) = fields.next()?;
         let extensions = fields.find(|(tag, _)| *tag == EXTENSIONS).and_then(|(_, list)| Der(list).expect(SEQUENCE));
 
-        let not_after = match Der(validity).nth(1)? {
-            (UTC_TIME, time) => format!("{}{}", if time < b"50".as_slice() { 20 } else { 19 }, text(time)?),
-            (GENERALIZED_TIME, time) => text(time)?.to_owned(),
-            _ => return None,
-        };
-        Some(Self { not_after, subject, extensions: extensions.unwrap_or_default() })
+        Some(Self {
+            not_before: validity.next()??,
+            not_after: validity.next()??,
+            is_version_1,
+            issuer,
+            subject,
+            public_key,
+            extensions: extensions.unwrap_or_default(),
+        })
+    }
+
+    /// `info` is a SubjectPublicKeyInfo in DER.
+    #[must_use]
+    pub fn has_key(&self, info: &[u8]) -> bool {
+        Der(info).expect(SEQUENCE) == Some(self.public_key)
+    }
+
+    #[must_use]
+    pub fn has_p521_key(&self) -> bool {
+        Der(self.public_key).expect(SEQUENCE).and_then(|algorithm| Der(algorithm).nth(1)) == Some((OID, P521))
+    }
+
+    #[must_use]
+    pub fn names_as_issuer(&self, other: &Self) -> bool {
+        self.issuer == other.subject
+    }
+
+    #[must_use]
+    pub fn is_ca(&self) -> bool {
+        self.extension(BASIC_CONSTRAINTS).and_then(|mut fields| fields.expect(BOOLEAN)).is_some_and(|is| is != [0])
     }
 
     /// The common name, if the subject has exactly one.
@@ -84,12 +125,24 @@ impl<'a> Certificate<'a> {
     /// The first DNS name among the subject's alternative names.
     #[must_use]
     pub fn dns_name(&self) -> Option<&'a str> {
-        let mut extensions = Der(self.extensions).map(|(_, extension)| Der(extension));
-        let extension =
-            extensions.find_map(|mut fields| (fields.expect(OID)? == ALTERNATIVE_NAMES).then_some(fields))?;
-        let (_, names) = extension.skip_while(|(tag, _)| *tag == BOOLEAN).find(|(tag, _)| *tag == OCTETS)?;
-        let (_, name) = Der(Der(names).expect(SEQUENCE)?).find(|(tag, _)| *tag == DNS_NAME)?;
+        let (_, name) = self.extension(ALTERNATIVE_NAMES)?.find(|(tag, _)| *tag == DNS_NAME)?;
         text(name)
+    }
+
+    /// The values of an extension that is a sequence.
+    fn extension(&self, oid: &[u8]) -> Option<Der<'a>> {
+        let mut extensions = Der(self.extensions).map(|(_, extension)| Der(extension));
+        let mut extension = extensions.find_map(|mut fields| (fields.expect(OID)? == oid).then_some(fields))?;
+        let (_, value) = extension.find(|(tag, _)| *tag == OCTETS)?;
+        Der(value).expect(SEQUENCE).map(Der)
+    }
+}
+
+fn time(tag: u8, value: &[u8]) -> Option<String> {
+    match tag {
+        UTC_TIME => Some(format!("{}{}", if value < b"50".as_slice() { 20 } else { 19 }, text(value)?)),
+        GENERALIZED_TIME => text(value).map(str::to_owned),
+        _ => None,
     }
 }
 
@@ -191,6 +244,6 @@ mod tests {
         assert_eq!(names("doubled", &[(3, "bob"), (3, "ann")]), (None, some("CN=ann,CN=bob")));
         assert_eq!(names("reordered", &[(3, "ann"), (10, "Shop")]), (some("ann"), some("O=Shop,CN=ann")));
         assert_eq!(names("escaped", &[(3, "ann,O=Shop")]), (some("ann,O=Shop"), some("CN=ann\\,O=Shop")));
-        assert_eq!(names("unknown", &[(5, "7"), (3, "ann")]), (some("ann"), None));
+        assert_eq!(names("unknown", &[(99, "7"), (3, "ann")]), (some("ann"), None));
     }
 }

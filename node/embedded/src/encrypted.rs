@@ -11,10 +11,15 @@ use crate::link::Io;
 
 /// TLS to `address`, whose certificate the CA in the file `ca` must have signed.
 pub fn transport(address: String, ca: &Path) -> Result<Transport> {
-    let client = tls::read(ca).and_then(|ca| tls::Client::new(&ca, None)).map_err(|error| match error {
+    let invalid = |error: tls::Error| match error {
         tls::Error::NotBuilt => Error::Invalid("amqps:// needs the feature `tls`".to_owned()),
         error => Error::Invalid(format!("cacertfile: {error}")),
-    })?;
+    };
+    let ca = tls::Pem::read(ca).map_err(invalid)?;
+    let client = tls::Client::new(&ca, None).map_err(invalid)?;
+    for warning in tls::ca_warnings(&ca) {
+        tracing::warn!("cacertfile: {warning}");
+    }
 
     Ok(Box::new(move || {
         let client = client.clone();

@@ -14,9 +14,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use node_core::config::{Secret, text};
-use node_core::seams::tls::{self, Identity};
+use node_core::seams::tls::{self, Identity, Pem};
 use serde::{Deserialize, Serialize};
 
+use super::output::warn;
 use crate::client::{Client, Credentials};
 
 const TOKEN_FILE: &str = "admin.token";
@@ -110,9 +111,16 @@ impl Login {
     fn tls(&self) -> anyhow::Result<tls::Client> {
         let system = SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists());
         let ca = self.ca.clone().or(system).context("this machine trusts no CA: give --ca")?;
-        let identity = self.cert.as_ref().map(|both| Identity::read(both, both)).transpose()?;
-        let files = if identity.is_some() { "--ca or --cert" } else { "--ca" };
-        tls::Client::new(&tls::read(&ca)?, identity.as_ref()).context(files)
+        let ca = Pem::read(&ca).context("--ca")?;
+        let identity = self.cert.as_ref().map(|both| Identity::read(both, both)).transpose().context("--cert")?;
+        let client = tls::Client::new(&ca, identity.as_ref()).context("--ca")?;
+
+        // The machine's file has many CAs that the cluster does not use.
+        if self.has_own_ca() {
+            tls::ca_warnings(&ca).into_iter().for_each(warn);
+        }
+        identity.iter().flat_map(Identity::warnings).for_each(warn);
+        Ok(client)
     }
 
     fn password(&self) -> anyhow::Result<Secret> {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::Access;
 use crate::config::Security;
 use crate::metrics::CertificateLabel;
-use crate::seams::tls::{self, Identity, Server};
+use crate::seams::tls::{self, Identity, Pem, Server};
 use crate::throttle::Throttle;
 
 /// The files are compared by content, since Kubernetes swaps links and keeps times.
@@ -33,7 +33,7 @@ struct State {
 #[derive(PartialEq)]
 struct Files {
     identity: Option<Identity>,
-    client_ca: Option<Vec<u8>>,
+    client_ca: Option<Pem>,
 }
 
 struct Shown {
@@ -47,22 +47,36 @@ impl Files {
     fn read(config: &Security) -> Result<Self, tls::Error> {
         let paths = config.certificate.as_ref().zip(config.key.as_ref());
         let identity = paths.map(|(certificate, key)| Identity::read(certificate, key)).transpose()?;
-        Ok(Self { identity, client_ca: config.client_ca.as_deref().map(tls::read).transpose()? })
+        Ok(Self { identity, client_ca: config.client_ca.as_deref().map(Pem::read).transpose()? })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let of_identity = self.identity.iter().flat_map(Identity::warnings);
+        of_identity.chain(self.client_ca.iter().flat_map(tls::ca_warnings)).collect()
+    }
+
+    /// The blocks that are left out.
+    fn skipped(&self) -> Vec<&String> {
+        let chain = self.identity.as_ref().map(Identity::chain);
+        chain.into_iter().chain(&self.client_ca).flat_map(|file| &file.skipped).collect()
     }
 }
 
 impl State {
     fn new(files: Files) -> Result<Self, tls::Error> {
-        files.client_ca.as_deref().map(tls::certificate_der).transpose()?;
+        files.client_ca.as_ref().map(Pem::ders).transpose()?;
         let shown = files.identity.as_ref().map(|identity| Shown::new(identity, &files, None)).transpose()?;
+        for warning in files.warnings() {
+            tracing::warn!("{warning}");
+        }
         Ok(Self { files, shown })
     }
 }
 
 impl Shown {
     fn new(identity: &Identity, files: &Files, issuer: Option<String>) -> Result<Self, tls::Error> {
-        let server = Server::new(identity, files.client_ca.as_deref())?;
-        Ok(Self { server, issuer, ends_ms: ends_ms(&identity.chain)? })
+        let server = Server::new(identity, files.client_ca.as_ref())?;
+        Ok(Self { server, issuer, ends_ms: ends_ms(identity.chain())? })
     }
 }
 
@@ -114,6 +128,10 @@ impl Access {
         let files = Files::read(self.settings())?;
         let mut state = self.0.certificate.state.lock();
         if files != state.files {
+            // A start takes such files, since the node has nothing better.
+            if files.skipped().len() > state.files.skipped().len() {
+                return Err(tls::Error::Broken(files.warnings().join("; ")));
+            }
             *state = State::new(files)?;
             tracing::info!("the changed files of tls.certificate, tls.key or tls.client_ca are in use");
         }
@@ -131,7 +149,11 @@ impl Access {
         let _renewed = self.tls_server();
         let node = self.0.certificate.state.lock().shown.as_ref().map(|shown| shown.ends_ms);
         let image = self.image();
-        let ca = image.security().authority.as_ref().and_then(|ca| ends_ms(ca.certificate.as_bytes()).ok());
+        let ca = image
+            .security()
+            .authority
+            .as_ref()
+            .and_then(|ca| Pem::parse(&ca.name, ca.certificate.as_bytes()).and_then(|ca| ends_ms(&ca)).ok());
         for (certificate, ends_ms) in [("node", node), ("ca", ca)] {
             let Some(ends_ms) = ends_ms else { continue };
             let gauge = self.metrics().health.days_left.get_or_create_owned(&CertificateLabel { certificate });
@@ -164,9 +186,8 @@ impl Access {
 }
 
 /// The end of the first certificate in `pem`.
-fn ends_ms(pem: &[u8]) -> Result<i64, tls::Error> {
-    let der = tls::certificate_der(pem)?;
-    let certificate = wire::tls::Certificate::read(&der).ok_or(tls::Error::NoCertificate)?;
+fn ends_ms(pem: &Pem) -> Result<i64, tls::Error> {
+    let certificate = pem.certificates().next().ok_or_else(|| tls::Error::NoCertificate(pem.name.clone()))?;
     let end = jiff::civil::DateTime::strptime("%Y%m%d%H%M%SZ", certificate.not_after);
     let end = end.map_err(|error| tls::Error::Unusable(error.to_string()))?;
     Ok(end.duration_since(jiff::civil::date(1970, 1, 1).into()).as_secs() * 1_000)

@@ -4,14 +4,14 @@ use std::io;
 
 use model::controller::security::Authority;
 
-use super::{Binding, Error, Identity, Side};
+use super::{Binding, Error, Identity, Pem, Side};
 use crate::seams::Stream;
 
 #[derive(Clone)]
 pub struct Server(());
 
 impl Server {
-    pub fn new(_: &Identity, _client_ca: Option<&[u8]>) -> Result<Self, Error> {
+    pub fn new(_: &Identity, _client_ca: Option<&Pem>) -> Result<Self, Error> {
         Err(Error::NotBuilt)
     }
 
@@ -24,7 +24,7 @@ impl Server {
 pub struct Client(());
 
 impl Client {
-    pub fn new(_ca: &[u8], _: Option<&Identity>) -> Result<Self, Error> {
+    pub fn new(_ca: &Pem, _: Option<&Identity>) -> Result<Self, Error> {
         Err(Error::NotBuilt)
     }
 
@@ -37,7 +37,11 @@ pub async fn between_nodes(_: Stream, _: Side) -> io::Result<(Stream, Binding)> 
     Err(io::Error::other(Error::NotBuilt))
 }
 
-pub fn certificate_der(_pem: &[u8]) -> Result<Vec<u8>, Error> {
+pub fn ca_warnings(_ca: &Pem) -> Vec<String> {
+    Vec::new()
+}
+
+pub(super) fn public_key(_: &Pem) -> Result<Vec<u8>, Error> {
     Err(Error::NotBuilt)
 }
 

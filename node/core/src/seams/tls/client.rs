@@ -7,8 +7,8 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use super::encrypted::{certificates, key, provider, roots, stream, unusable};
-use super::{Error, Identity};
+use super::encrypted::{explained, provider, resolver, roots, stream, unusable};
+use super::{Error, Identity, Pem};
 use crate::seams::Stream;
 
 /// Cheap to clone.
@@ -16,15 +16,15 @@ use crate::seams::Stream;
 pub struct Client(TlsConnector);
 
 impl Client {
-    /// Trusts the certificates in `ca`, which is PEM, and shows `identity` to a server that asks.
+    /// Trusts the certificates in `ca`, and shows `identity` to a server that asks.
     ///
     /// # Errors
-    /// A file is not what it should be, or the key does not fit the certificate.
-    pub fn new(ca: &[u8], identity: Option<&Identity>) -> Result<Self, Error> {
+    /// `ca` holds no certificate that can be used.
+    pub fn new(ca: &Pem, identity: Option<&Identity>) -> Result<Self, Error> {
         let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let config = config.map_err(unusable)?.with_root_certificates(roots(ca)?);
         let config = match identity {
-            Some(own) => config.with_client_auth_cert(certificates(&own.chain)?, key(own)?).map_err(unusable)?,
+            Some(own) => config.with_client_cert_resolver(resolver(own)?),
             None => config.with_no_client_auth(),
         };
         Ok(Self(Arc::new(config).into()))
@@ -37,6 +37,7 @@ impl Client {
     pub async fn connect(&self, plain: Stream, address: &str) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Box::pin(self.0.connect(name, plain)).await.map(stream)
+        let connected = Box::pin(self.0.connect(name, plain)).await;
+        connected.map(stream).map_err(|error| explained(error, "the node, in its file tls.certificate,"))
     }
 }

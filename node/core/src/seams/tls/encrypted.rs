@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 
 use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use super::{Error, Identity};
+use super::{Error, Identity, NEW_KEY, OF_A_CA, Pem, VERSION_1, refused_for};
 use crate::seams::{Io, Stream};
 
 #[allow(deprecated, reason = "ring has no post-quantum keys, and builds in seconds: docs/adr/020")]
@@ -24,20 +24,61 @@ pub(super) fn unusable(error: impl ToString) -> Error {
     Error::Unusable(error.to_string())
 }
 
-/// At least one certificate.
-pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-    all.ok().filter(|all| !all.is_empty()).ok_or(Error::NoCertificate)
+fn signing_key(file: &Pem) -> Result<Arc<dyn SigningKey>, Error> {
+    let der = PrivateKeyDer::try_from(file.key()?.to_vec()).ok();
+    let key = der.and_then(|der| provider().key_provider.load_private_key(der).ok());
+    key.ok_or_else(|| Error::UnsupportedKey(file.name.clone()))
 }
 
-pub(super) fn key(identity: &Identity) -> Result<PrivateKeyDer<'static>, Error> {
-    PrivateKeyDer::from_pem_slice(&identity.key).map_err(|_| Error::NoKey)
+/// The SubjectPublicKeyInfo of the private key in `file`.
+pub(super) fn public_key(file: &Pem) -> Result<Vec<u8>, Error> {
+    let public = signing_key(file)?.public_key().map(|public| public.to_vec());
+    public.ok_or_else(|| Error::UnsupportedKey(file.name.clone()))
 }
 
-pub(super) fn roots(pem: &[u8]) -> Result<RootCertStore, Error> {
+/// `Identity` has matched the key and the certificate. The check of rustls would also refuse version 1.
+pub(super) fn resolver(identity: &Identity) -> Result<Arc<SingleCertAndKey>, Error> {
+    let chain = identity.chain.ders()?.iter().cloned().map(CertificateDer::from).collect();
+    Ok(Arc::new(CertifiedKey::new(chain, signing_key(&identity.key)?).into()))
+}
+
+/// Leaves out what [`ca_warnings`] names.
+pub(super) fn roots(ca: &Pem) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(pem)?);
-    if roots.is_empty() { Err(Error::NoCertificate) } else { Ok(roots) }
+    roots.add_parsable_certificates(ca.ders()?.iter().map(|der| CertificateDer::from(der.as_slice())));
+    if roots.is_empty() { Err(Error::Broken(ca_warnings(ca).join("; "))) } else { Ok(roots) }
+}
+
+/// A sentence for each block of `ca` that vouches for nobody.
+pub fn ca_warnings(ca: &Pem) -> Vec<String> {
+    let mut warnings = ca.skipped.clone();
+    for (number, (der, certificate)) in (1..).zip(ca.certificates.iter().zip(ca.certificates())) {
+        let why = match RootCertStore::empty().add(CertificateDer::from(der.as_slice())) {
+            Err(error) => format!("is malformed ({error}): `openssl x509 -text -noout` shows its fields"),
+            Ok(()) if certificate.has_p521_key() => {
+                format!("has a key of P-521, which is not supported: make a CA with a key from {NEW_KEY}")
+            }
+            Ok(()) => continue,
+        };
+        warnings.push(format!("certificate {number} of {} is left out, since it {why}", ca.name));
+    }
+    warnings
+}
+
+/// Words a failed handshake where rustls has only a name for what is wrong with the certificate of `peer`.
+pub(super) fn explained(error: io::Error, peer: &str) -> io::Error {
+    // Some of these are errors of webpki, whose type rustls hides.
+    let cause = format!("{error:?}");
+    let why = if cause.contains("UnsupportedCertVersion") {
+        refused_for(VERSION_1, "KEY")
+    } else if cause.contains("CaUsedAsEndEntity") {
+        refused_for(OF_A_CA, "KEY")
+    } else if cause.contains("UnsupportedSignatureAlgorithm") {
+        format!("or its CA uses P-521, SHA-1 or another algorithm that is not supported: use keys from {NEW_KEY}")
+    } else {
+        return error;
+    };
+    io::Error::new(error.kind(), format!("the certificate of {peer} {why}"))
 }
 
 pub(super) fn stream(tls: impl Into<TlsStream<Stream>>) -> Stream {

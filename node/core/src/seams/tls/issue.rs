@@ -11,7 +11,7 @@ use rcgen::{
 };
 
 use super::encrypted::unusable;
-use super::{Error, Identity};
+use super::{Error, Identity, Pem};
 
 /// `valid_ms` counts from 1970.
 ///
@@ -35,11 +35,12 @@ pub fn issue(authority: &Authority, names: &[String], valid_ms: Range<i64>) -> R
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
 
-    let signing = KeyPair::from_pem(&authority.key.0).map_err(|_| Error::NoKey)?;
+    let signing = KeyPair::from_pem(&authority.key.0).map_err(|_| Error::NoKey(authority.name.clone()))?;
     let issuer = Issuer::new(authority_params(&authority.name), signing);
     let key = KeyPair::generate().map_err(unusable)?;
     let certificate = valid(params, valid_ms).signed_by(&key, &issuer).map_err(unusable)?;
-    Ok(Identity { chain: certificate.pem().into_bytes(), key: key.serialize_pem().into_bytes() })
+    let both = Pem::parse(&authority.name, [certificate.pem(), key.serialize_pem()].concat().as_bytes())?;
+    Identity::new(both.clone(), both)
 }
 
 fn authority_params(name: &str) -> CertificateParams {

@@ -7,8 +7,8 @@ use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 
-use super::encrypted::{certificates, key, provider, roots, stream, unusable};
-use super::{Error, Identity};
+use super::encrypted::{explained, provider, resolver, roots, stream, unusable};
+use super::{Error, Identity, Pem};
 use crate::seams::Stream;
 
 /// Enough for a long chain of certificates. rustls would keep four times as much for each stranger.
@@ -19,11 +19,11 @@ const HANDSHAKE_BYTES_MAX: usize = 16 << 10;
 pub struct Server(TlsAcceptor);
 
 impl Server {
-    /// With `client_ca`, in PEM, a client may show a certificate, which that CA must have signed.
+    /// With `client_ca`, a client may show a certificate, which that CA must have signed.
     ///
     /// # Errors
-    /// A file is not what it should be, or the key does not fit the certificate.
-    pub fn new(identity: &Identity, client_ca: Option<&[u8]>) -> Result<Self, Error> {
+    /// `client_ca` holds no certificate that can be used.
+    pub fn new(identity: &Identity, client_ca: Option<&Pem>) -> Result<Self, Error> {
         let clients = match client_ca {
             Some(ca) => {
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider());
@@ -35,8 +35,7 @@ impl Server {
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .with_client_cert_verifier(clients)
-            .with_single_cert(certificates(&identity.chain)?, key(identity)?)
-            .map_err(unusable)?;
+            .with_cert_resolver(resolver(identity)?);
         Ok(Self(Arc::new(config).into()))
     }
 
@@ -46,18 +45,10 @@ impl Server {
     /// The connection or the handshake fails.
     pub async fn accept(&self, mut plain: Stream) -> io::Result<(Stream, Option<Vec<u8>>)> {
         plain.limit_reads(Some(HANDSHAKE_BYTES_MAX));
-        let mut tls = Box::pin(self.0.accept(plain)).await?;
+        let mut tls = Box::pin(self.0.accept(plain)).await.map_err(|error| explained(error, "the client"))?;
         tls.get_mut().0.limit_reads(None);
 
         let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|first| first.to_vec());
         Ok((stream(tls), certificate))
     }
-}
-
-/// The first certificate of a file.
-///
-/// # Errors
-/// `NoCertificate`.
-pub fn certificate_der(pem: &[u8]) -> Result<Vec<u8>, Error> {
-    Ok(certificates(pem)?[0].to_vec())
 }
