@@ -301,6 +301,13 @@ groups:
         annotations:
           summary: "A certificate ({{ $labels.certificate }}) of {{ $labels.instance }} ends in {{ $value }} days, and clients then refuse the node. Renew the files of tls.certificate, or replace the CA with `flotilla tls rotate`."
           runbook: docs/runbook.md#a-certificate-ends-soon
+      - alert: CertificateInvalid
+        expr: flotilla:findings{kind="certificate_invalid"} > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "A node shows a certificate that has expired or is not valid yet, so TLS clients refuse it. `flotilla cluster health` names the node and the certificate."
+          runbook: docs/runbook.md#a-certificate-ends-soon
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m

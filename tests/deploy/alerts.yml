@@ -576,6 +576,21 @@ tests:
           - { labels: '{cluster_id="a", instance="a1", certificate="node"}', value: 1 }
           - { labels: '{cluster_id="a", instance="a1", certificate="ca"}', value: 1 }
 
+  - name: one node shows a certificate that has expired
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="certificate_invalid"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="certificate_invalid"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="certificate_invalid"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CertificateInvalid", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="CertificateInvalid", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: actors fail again and again
     interval: 1m
     input_series:

@@ -33,6 +33,15 @@ fn issue(site: &Site, name: &str, options: &str) -> PathBuf {
     site.path(name)
 }
 
+/// Makes the certificate in `node.pem` one that ended yesterday.
+fn expire(site: &Site) {
+    let mut openssl = Command::new("openssl");
+    openssl.args("x509 -new -subj /CN=node -key node.pem -days -1".split(' ')).current_dir(site.path(""));
+    let expired = String::from_utf8(harness::feed(&mut openssl, "").stdout).expect("PEM");
+    site.write("issued", &[private_key(&site.read("node.pem")), expired].join("\n"));
+    std::fs::rename(site.path("issued"), site.path("node.pem")).expect("node.pem");
+}
+
 /// Starts a node whose certificate and key are in `node.pem`, signed by `own-ca.pem` for 40 days.
 pub fn start_with_own_certificate(site: &mut Site) -> PathBuf {
     let ca = issue(site, "own-ca.pem", OF_CA);
@@ -84,6 +93,21 @@ fn new_certificate_files_are_used_without_a_restart_and_broken_ones_are_not() {
     until("the node gives up", || broken.servers.node(1).ended().is_some_and(|status| !status.success()));
     assert_has(&broken.node().said(0), "tls.certificate, tls.key or tls.client_ca: the key in");
     assert_has(&broken.node().said(0), "node.pem belongs to no certificate in");
+}
+
+#[test]
+fn an_expired_certificate_replaces_no_valid_one_and_is_a_finding_after_a_start() {
+    let mut site = Site::new(&[]);
+    let encrypted = Who::default().trusting(&start_with_own_certificate(&mut site));
+    expire(&site);
+    until("the new file is refused", || site.node().said(0).contains("node.pem expired at"));
+    site.get(&encrypted, "/livez").expect(200);
+    site.ok("cluster health");
+
+    site.restart();
+    assert_has(&site.fails("cluster health"), "TLS clients refuse node 1");
+    let metrics = site.get(&Who::default(), "/metrics").body;
+    assert_has(&metrics, "flotilla_findings{kind=\"certificate_invalid\",severity=\"problem\"} 1");
 }
 
 #[test]

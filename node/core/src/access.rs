@@ -263,6 +263,7 @@ impl Access {
             is_peer_port_locked: self.config().raft.is_locked(),
             is_peer_port_public: !self.config().listeners.peer.bind.ip().is_loopback(),
             has_certificate: self.tls_server().is_some(),
+            certificate_fault: self.certificate_fault(),
             visitors: self.0.insecure_clients.list(),
             lacks: self.0.missing_rights.list(),
             has_forgotten_lacks: self.0.missing_rights.has_forgotten(),

@@ -1,8 +1,9 @@
 //! The certificate that this node shows to clients: from the operator's files, or else signed with the cluster's CA.
-//! Invariant: files that cannot be used replace nothing.
+//! Invariant: files that cannot be used replace nothing, and neither do files that more clients would refuse.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jiff::civil::DateTime;
 use model::controller::security::Authority;
 use parking_lot::Mutex;
 
@@ -40,7 +41,42 @@ struct Shown {
     server: Server,
     /// The name of the cluster's CA, if that has signed the certificate.
     issuer: Option<String>,
-    ends_ms: i64,
+    own: Validity,
+    /// The other certificates of the file, or the cluster's CA.
+    issuers: Vec<Validity>,
+}
+
+/// When a certificate is valid, in UTC.
+struct Validity {
+    /// Names the certificate in a sentence.
+    holder: String,
+    begins: DateTime,
+    ends: DateTime,
+}
+
+impl Validity {
+    fn of(certificate: &wire::tls::Certificate<'_>, holder: String) -> Result<Self, tls::Error> {
+        let unusable = |error: jiff::Error| tls::Error::Unusable(format!("{holder} has a malformed time: {error}"));
+        let time = |text: &str| DateTime::strptime("%Y%m%d%H%M%SZ", text).map_err(unusable);
+        let begins = time(&certificate.not_before)?;
+        let ends = time(&certificate.not_after)?;
+        Ok(Self { holder, begins, ends })
+    }
+
+    fn of_authority(authority: &Authority) -> Option<Self> {
+        let pem = Pem::parse(&authority.name, authority.certificate.as_bytes()).ok()?;
+        let certificate = pem.certificates().next()?;
+        Self::of(&certificate, "the cluster's CA".to_owned()).ok()
+    }
+
+    /// Why clients refuse the certificate at `now_ms`.
+    fn fault(&self, now_ms: i64) -> Option<String> {
+        let Self { holder, begins, ends } = self;
+        if now_ms > epoch_ms(*ends) {
+            return Some(format!("{holder} expired at {ends} UTC"));
+        }
+        (now_ms < epoch_ms(*begins)).then(|| format!("{holder} is not valid before {begins} UTC"))
+    }
 }
 
 impl Files {
@@ -66,23 +102,58 @@ impl State {
     fn new(files: Files) -> Result<Self, tls::Error> {
         files.client_ca.as_ref().map(Pem::ders).transpose()?;
         let shown = files.identity.as_ref().map(|identity| Shown::new(identity, &files, None)).transpose()?;
-        for warning in files.warnings() {
+        Ok(Self { files, shown })
+    }
+
+    fn log_warnings(&self) {
+        for warning in self.files.warnings() {
             tracing::warn!("{warning}");
         }
-        Ok(Self { files, shown })
+    }
+
+    /// Fails if this state would serve fewer clients than `old`. A start takes it, since the node has nothing better.
+    fn check_against(&self, old: &Self, now_ms: i64) -> Result<(), tls::Error> {
+        if self.files.skipped().len() > old.files.skipped().len() {
+            return Err(tls::Error::Broken(self.files.warnings().join("; ")));
+        }
+
+        let (Some(new), Some(old)) = (&self.shown, &old.shown) else { return Ok(()) };
+        // Clients may not need an issuer that has expired, so the old chain may serve in spite of one.
+        let fault = match old.fault(now_ms) {
+            None => new.fault(now_ms),
+            Some(_) if old.own.fault(now_ms).is_none() => new.own.fault(now_ms),
+            Some(_) => None,
+        };
+        fault.map_or(Ok(()), |fault| Err(tls::Error::Unusable(fault)))
     }
 }
 
 impl Shown {
-    fn new(identity: &Identity, files: &Files, issuer: Option<String>) -> Result<Self, tls::Error> {
+    fn new(identity: &Identity, files: &Files, authority: Option<&Authority>) -> Result<Self, tls::Error> {
         let server = Server::new(identity, files.client_ca.as_ref())?;
-        Ok(Self { server, issuer, ends_ms: ends_ms(identity.chain())? })
+        let file = &identity.chain().name;
+        let mut chain = identity.chain().certificates();
+        let own = chain.next().ok_or_else(|| tls::Error::NoCertificate(file.clone()))?;
+        let own = Validity::of(&own, format!("the certificate in {file}"))?;
+
+        let mut issuers = Vec::from_iter(authority.and_then(Validity::of_authority));
+        for issuer in chain {
+            let subject = issuer.subject().unwrap_or_default();
+            issuers.push(Validity::of(&issuer, format!("the issuer {subject:?} in {file}"))?);
+        }
+        Ok(Self { server, issuer: authority.map(|authority| authority.name.clone()), own, issuers })
+    }
+
+    fn fault(&self, now_ms: i64) -> Option<String> {
+        self.own.fault(now_ms).or_else(|| self.issuers.iter().find_map(|issuer| issuer.fault(now_ms)))
     }
 }
 
 impl Certificate {
     pub(super) fn new(config: &Security) -> Result<Self, tls::Error> {
-        Ok(Self { state: Mutex::new(State::new(Files::read(config)?)?), warnings: Throttle::default() })
+        let state = State::new(Files::read(config)?)?;
+        state.log_warnings();
+        Ok(Self { state: Mutex::new(state), warnings: Throttle::default() })
     }
 }
 
@@ -92,12 +163,12 @@ impl Access {
         let mut state = self.0.certificate.state.lock();
         if let (None, Some(authority)) = (&state.files.identity, &self.image().security().authority) {
             let is_good = |shown: &Shown| {
-                let days_left = self.days_until(shown.ends_ms);
+                let days_left = self.days_until(shown.own.ends);
                 shown.issuer.as_ref() == Some(&authority.name) && (RENEWED_DAYS..=ISSUED_DAYS).contains(&days_left)
             };
             if !state.shown.as_ref().is_some_and(is_good) {
                 let issued = tls::issue(authority, &self.host_names(), self.valid_for(ISSUED_DAYS));
-                match issued.and_then(|identity| Shown::new(&identity, &state.files, Some(authority.name.clone()))) {
+                match issued.and_then(|identity| Shown::new(&identity, &state.files, Some(authority))) {
                     Ok(shown) => state.shown = Some(shown),
                     Err(error) => self.warn(&error),
                 }
@@ -117,6 +188,11 @@ impl Access {
     /// Reads the files again and again.
     pub(crate) async fn keep_certificate(self) {
         loop {
+            if let Some(fault) = self.certificate_fault()
+                && self.0.certificate.warnings.count(&fault).is_some()
+            {
+                tracing::warn!(%fault, "clients refuse this node's certificate");
+            }
             tokio::time::sleep(READ_EVERY).await;
             if let Err(error) = self.read_files() {
                 self.warn(&error);
@@ -128,11 +204,10 @@ impl Access {
         let files = Files::read(self.settings())?;
         let mut state = self.0.certificate.state.lock();
         if files != state.files {
-            // A start takes such files, since the node has nothing better.
-            if files.skipped().len() > state.files.skipped().len() {
-                return Err(tls::Error::Broken(files.warnings().join("; ")));
-            }
-            *state = State::new(files)?;
+            let new = State::new(files)?;
+            new.check_against(&state, self.clock().wall_ms())?;
+            new.log_warnings();
+            *state = new;
             tracing::info!("the changed files of tls.certificate, tls.key or tls.client_ca are in use");
         }
         Ok(())
@@ -144,25 +219,35 @@ impl Access {
         }
     }
 
+    /// Why clients refuse the certificate that this node shows, if its time is the reason.
+    pub(crate) fn certificate_fault(&self) -> Option<String> {
+        let _renewed = self.tls_server();
+        let now_ms = self.clock().wall_ms();
+        self.0.certificate.state.lock().shown.as_ref()?.fault(now_ms)
+    }
+
     /// Sets the gauges, for a scrape.
     pub fn show_days_left(&self) {
         let _renewed = self.tls_server();
-        let node = self.0.certificate.state.lock().shown.as_ref().map(|shown| shown.ends_ms);
-        let image = self.image();
-        let ca = image
-            .security()
-            .authority
-            .as_ref()
-            .and_then(|ca| Pem::parse(&ca.name, ca.certificate.as_bytes()).and_then(|ca| ends_ms(&ca)).ok());
-        for (certificate, ends_ms) in [("node", node), ("ca", ca)] {
-            let Some(ends_ms) = ends_ms else { continue };
-            let gauge = self.metrics().health.days_left.get_or_create_owned(&CertificateLabel { certificate });
-            gauge.set(self.days_until(ends_ms));
+        let ca = self.image().security().authority.as_ref().and_then(Validity::of_authority).map(|ca| ca.ends);
+        let state = self.0.certificate.state.lock();
+        let node = state.shown.as_ref().map(|shown| shown.own.ends);
+        let of_files = state.shown.iter().filter(|shown| shown.issuer.is_none());
+        let issuer = of_files.flat_map(|shown| &shown.issuers).map(|issuer| issuer.ends).min();
+
+        let gauges = &self.metrics().health.days_left;
+        for (certificate, ends) in [("node", node), ("issuer", issuer), ("ca", ca)] {
+            let label = CertificateLabel { certificate };
+            if let Some(ends) = ends {
+                gauges.get_or_create_owned(&label).set(self.days_until(ends));
+            } else {
+                gauges.remove(&label);
+            }
         }
     }
 
-    fn days_until(&self, ms: i64) -> i64 {
-        (ms - self.clock().wall_ms()).div_euclid(DAY_MS)
+    fn days_until(&self, time: DateTime) -> i64 {
+        (epoch_ms(time) - self.clock().wall_ms()).div_euclid(DAY_MS)
     }
 
     /// Begins a day early, for clients whose clocks are behind.
@@ -185,10 +270,36 @@ impl Access {
     }
 }
 
-/// The end of the first certificate in `pem`.
-fn ends_ms(pem: &Pem) -> Result<i64, tls::Error> {
-    let certificate = pem.certificates().next().ok_or_else(|| tls::Error::NoCertificate(pem.name.clone()))?;
-    let end = jiff::civil::DateTime::strptime("%Y%m%d%H%M%SZ", certificate.not_after);
-    let end = end.map_err(|error| tls::Error::Unusable(error.to_string()))?;
-    Ok(end.duration_since(jiff::civil::date(1970, 1, 1).into()).as_secs() * 1_000)
+fn epoch_ms(time: DateTime) -> i64 {
+    time.duration_since(jiff::civil::date(1970, 1, 1).into()).as_secs() * 1_000
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use super::*;
+
+    /// A certificate and its issuer, which are valid in these seconds.
+    fn state(own: std::ops::Range<i64>, issuer: std::ops::Range<i64>) -> State {
+        let authority = tls::new_authority("ca".to_owned(), issuer.start * 1_000..issuer.end * 1_000).unwrap();
+        let identity = tls::issue(&authority, &[], own.start * 1_000..own.end * 1_000).unwrap();
+        let files = Files { identity: None, client_ca: None };
+        State { shown: Some(Shown::new(&identity, &files, Some(&authority)).unwrap()), files }
+    }
+
+    #[test]
+    fn a_chain_replaces_no_chain_that_serves_more_clients() {
+        let [valid, expired, early, of_expired] =
+            [state(0..9, 0..9), state(0..4, 0..9), state(6..9, 0..9), state(0..9, 0..4)];
+        let refusal = |new: &State, old: &State| new.check_against(old, 5_000).err().map(|error| error.to_string());
+        assert!(refusal(&expired, &valid).unwrap().ends_with("expired at 1970-01-01T00:00:04 UTC"));
+        assert!(refusal(&early, &valid).unwrap().contains("is not valid before"));
+        assert!(refusal(&of_expired, &valid).unwrap().contains("CA expired"));
+        assert!(refusal(&expired, &of_expired).is_some());
+
+        for (new, old) in [(&valid, &expired), (&early, &expired), (&of_expired, &of_expired)] {
+            assert_eq!(refusal(new, old), None);
+        }
+        assert!(early.check_against(&valid, 7_000).is_ok(), "its time has come");
+        assert!(valid.shown.unwrap().fault(10_000).is_some(), "it expires while it is shown");
+    }
 }

@@ -99,6 +99,14 @@ fn answers() {
 }
 
 #[test]
+fn certificate_fault() {
+    check("18/certificate-fault", |golden| {
+        let report = NodeSecurity { certificate_fault: Some("expired".to_owned()), ..NodeSecurity::default() };
+        pin(golden, "NodeSecurity", &Report(report));
+    });
+}
+
+#[test]
 fn refusals_of_groups() {
     check("14/group-codes", |golden| {
         variants!(golden, Code {
@@ -233,6 +241,7 @@ fn security() -> NodeSecurity {
         is_peer_port_locked: true,
         is_peer_port_public: false,
         has_certificate: true,
+        certificate_fault: None,
         visitors,
         lacks,
         has_forgotten_lacks: true,

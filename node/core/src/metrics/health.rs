@@ -24,7 +24,8 @@ pub struct FindingLabel {
     pub severity: &'static str,
 }
 
-/// Label: `node` for the certificate that this node shows, `ca` for the one of the cluster's CA.
+/// Label: `node` for the certificate that this node shows, `issuer` for the first of its file's others to end, `ca`
+/// for the one of the cluster's CA.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct CertificateLabel {
     pub certificate: &'static str,

@@ -44,6 +44,8 @@ pub enum Finding {
     LinkCut { nodes: [u32; 2] },
     /// Two nodes tell clients the same address.
     SharedAddress { nodes: [u32; 2], address: String },
+    /// A node shows a certificate that has expired or is not valid yet, or one of whose issuers is so.
+    CertificateInvalid { node: u32, reason: String },
     /// A node runs and does not serve.
     NodeUnready { node: u32, reason: String },
     /// This many of the nodes that founded the cluster have not registered.
@@ -77,7 +79,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 18] = [
+pub(super) const MEASURED: [FindingKind; 19] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -87,6 +89,7 @@ pub(super) const MEASURED: [FindingKind; 18] = [
     problem("node_down"),
     problem("link_cut"),
     problem("shared_address"),
+    problem("certificate_invalid"),
     problem("node_unready"),
     problem("founders_missing"),
     warning("under_replicated"),
@@ -118,6 +121,7 @@ impl Finding {
             Self::NodeDown { .. } => problem("node_down"),
             Self::LinkCut { .. } => problem("link_cut"),
             Self::SharedAddress { .. } => problem("shared_address"),
+            Self::CertificateInvalid { .. } => problem("certificate_invalid"),
             Self::NodeUnready { .. } => problem("node_unready"),
             Self::FoundersMissing { .. } => problem("founders_missing"),
             Self::UnderReplicated { .. } => warning("under_replicated"),
@@ -147,6 +151,7 @@ impl Finding {
         match self {
             Self::DiskLow { node, .. }
             | Self::NodeDown { node }
+            | Self::CertificateInvalid { node, .. }
             | Self::NodeUnready { node, .. }
             | Self::NodeStalls { node }
             | Self::ClockWrong { node, .. }
@@ -175,6 +180,7 @@ impl Finding {
             Self::SharedAddress { nodes: [one, other], address } => {
                 format!("nodes {one} and {other} both tell clients the address {address}")
             }
+            Self::CertificateInvalid { node, reason } => format!("TLS clients refuse node {node}: {reason}"),
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
             Self::FoundersMissing { nodes } => format!("{nodes} of the founding nodes did not register yet"),
             Self::UnderReplicated { partitions: count } => format!("{} a replica missing", partitions(*count)),
@@ -208,6 +214,10 @@ impl Finding {
             Self::NodeDown { .. } => "Start it again, or check the network. It catches up by itself.",
             Self::LinkCut { .. } => "Check the network between their peer ports.",
             Self::SharedAddress { .. } => "Give each node an address of its own under `advertise`.",
+            Self::CertificateInvalid { .. } => {
+                "Renew the files of `tls.certificate` and `tls.key`, and take out issuers that have expired. \
+                 `flotilla tls rotate` replaces the cluster's CA."
+            }
             Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
             Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
             Self::NodeStalls { .. } => "Give it processor time, or raise `raft.node_dead_after` on all nodes.",

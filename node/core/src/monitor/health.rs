@@ -11,23 +11,31 @@ use tokio::time::{Instant, sleep};
 use super::Monitor;
 use super::finding::{Finding, MEASURED, Severity};
 use crate::cluster::NodeReport;
-use crate::cursors::ReachedBound;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::peer::requests::Sizes;
+use crate::peer::requests::{Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
 const POLL: Duration = Duration::from_millis(50);
 
 impl Monitor {
-    /// The findings about nodes and partitions, the gravest first. Asks every node for its readiness and its bounds.
+    /// The findings about nodes and partitions, the gravest first.
     pub async fn health(&self) -> Vec<Finding> {
-        let (nodes, reached) = tokio::join!(self.cluster.nodes_with_state(), self.queues.cursors().reached_bounds());
-        self.health_of(&nodes, reached).await
+        let (nodes, reported) = tokio::join!(self.cluster.nodes_with_state(), self.reported_findings());
+        self.health_of(&nodes, reported).await
     }
 
-    pub(super) async fn health_of(&self, nodes: &[NodeReport], reached: Vec<ReachedBound>) -> Vec<Finding> {
+    /// Asks every node for what only that node knows: its bounds and its certificate.
+    pub(super) async fn reported_findings(&self) -> Vec<Finding> {
+        let (reached, reports) = tokio::join!(self.queues.cursors().reached_bounds(), self.ask_each(Security {}));
+        let faults = reports.into_iter().filter_map(|(node, report)| {
+            report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
+        });
+        faults.chain(reached.into_iter().map(|reached| Finding::BoundReached { reached })).collect()
+    }
+
+    pub(super) async fn health_of(&self, nodes: &[NodeReport], reported: Vec<Finding>) -> Vec<Finding> {
         let mut leaderless = self.leaderless();
         let until = Instant::now() + if nodes.is_empty() { Duration::ZERO } else { ELECTION };
         while Instant::now() < until && leaderless.iter().any(|group| !self.is_majority_down(*group)) {
@@ -36,7 +44,7 @@ impl Monitor {
             leaderless.retain(|group| exists(*group) && self.leader(*group).node.is_none());
         }
 
-        let advised = self.judge(nodes, &leaderless, reached).into_iter().map(async |mut finding| {
+        let advised = self.judge(nodes, &leaderless, reported).into_iter().map(async |mut finding| {
             if let Finding::DiskLow { node, advice } = &mut finding {
                 let node = model::NodeId(*node);
                 *advice = self.disk_advice(node, self.ask(node, Sizes {}).await.unwrap_or_default());
@@ -46,7 +54,7 @@ impl Monitor {
         join_all(advised).await
     }
 
-    /// Updates the metrics of health. Never waits or asks, so it knows only this node's readiness and bounds.
+    /// Updates the metrics of health. Never asks, so it knows only this node's readiness, bounds and certificate.
     pub fn show_health(&self) {
         let health = &self.metrics().health;
         health.info.clear();
@@ -54,7 +62,11 @@ impl Monitor {
         health.ready.set(self.cluster.readiness().ready.into());
 
         let reached = self.queues.cursors().reached_bounds_here();
-        let findings = self.judge(&self.cluster.nodes(), &self.leaderless(), reached);
+        let mut reported: Vec<_> = reached.into_iter().map(|reached| Finding::BoundReached { reached }).collect();
+        if let Some(reason) = self.cluster.access().certificate_fault() {
+            reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
+        }
+        let findings = self.judge(&self.cluster.nodes(), &self.leaderless(), reported);
         for kind in MEASURED {
             let count: u64 = findings.iter().filter(|finding| finding.kind() == kind).map(Finding::count).sum();
             let severity = if kind.severity == Severity::Problem { "problem" } else { "warning" };
@@ -82,8 +94,8 @@ impl Monitor {
         groups.chain([GroupId::CONTROLLER]).filter(|group| self.leader(*group).node.is_none()).collect()
     }
 
-    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reached: Vec<ReachedBound>) -> Vec<Finding> {
-        let mut findings = Vec::new();
+    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reported: Vec<Finding>) -> Vec<Finding> {
+        let mut findings = reported;
         findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
         findings
             .extend(self.cluster.differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }));
@@ -101,7 +113,6 @@ impl Monitor {
         self.judge_nodes(nodes, &mut findings);
         self.judge_clocks(&mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
-        findings.extend(reached.into_iter().map(|reached| Finding::BoundReached { reached }));
         findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
         findings
     }

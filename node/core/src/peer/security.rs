@@ -12,6 +12,9 @@ pub struct NodeSecurity {
     /// Other machines reach the peer port.
     pub is_peer_port_public: bool,
     pub has_certificate: bool,
+    /// Which certificate of the node's chain has expired or is not valid yet.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub certificate_fault: Option<String>,
     pub visitors: Vec<InsecureClient>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks: Vec<Lack>,
