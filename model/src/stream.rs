@@ -9,6 +9,7 @@ mod condition;
 mod cost;
 mod cursor;
 mod cursors;
+mod ephemeral;
 mod id;
 mod ids;
 mod index;
@@ -41,6 +42,7 @@ pub use command::{
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
 pub(crate) use cursors::Scene;
+pub use ephemeral::Ephemeral;
 pub use id::{Extent, Head, Id, IdRefusal, Position, TrimStrategy, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;

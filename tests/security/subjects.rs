@@ -49,6 +49,90 @@ fn begin_pull(client: &mut Nats, inbox: &str) {
     until("the pull waits", || client.ask("CONSUMER.INFO.TASKS.crew", &json!({}))["num_waiting"] == 1);
 }
 
+/// The code of the error that answers a request of JetStream.
+fn refusal(client: &mut Nats, subject: &str, body: &Value) -> Value {
+    let request = Message::new(&format!("$JS.API.{subject}"), &body.to_string());
+    client.request(request).unwrap().json()["error"]["code"].clone()
+}
+
+/// The request for an ephemeral consumer that outlasts the test.
+fn ephemeral(mut config: Value) -> Value {
+    config["inactive_threshold"] = 600_000_000_000_i64.into();
+    json!({ "config": config })
+}
+
+#[test]
+fn an_ephemeral_consumer_without_acks_needs_only_the_right_to_read_its_stream() {
+    let (site, mut bob) = closed(1);
+    store(&mut bob, "old");
+    store(&mut bob, "new");
+    let mut ann = enter(site.node(), "ann").unwrap();
+    for mode in ["watch", "closed --force"] {
+        site.as_owner(&format!("acl mode {mode}"));
+        ann.ask("CONSUMER.CREATE.TASKS.made-up", &ephemeral(json!({"deliver_policy": "last_per_subject"})));
+        ann.ask("CONSUMER.INFO.TASKS.made-up", &json!({}));
+        let pulled = ann.request(Message::new("$JS.API.CONSUMER.MSG.NEXT.TASKS.made-up", "1")).unwrap();
+        assert_eq!(pulled.body, "new");
+        ann.request(Message::new(&pulled.reply, "+ACK")).unwrap();
+        ann.ask("CONSUMER.DELETE.TASKS.made-up", &json!({}));
+        for verb in ["INFO", "DELETE"] {
+            assert_eq!(refusal(&mut ann, &format!("CONSUMER.{verb}.TASKS.made-up"), &json!({})), 404);
+        }
+
+        let mut watcher = enter(site.node(), "ann").unwrap();
+        let push = json!({"deliver_subject": watcher.inbox(), "deliver_policy": "last"});
+        ann.ask("CONSUMER.CREATE.TASKS.made-up-push", &ephemeral(push));
+        assert_eq!(watcher.receive().unwrap().body, "new");
+        ann.ask("CONSUMER.DELETE.TASKS.made-up-push", &json!({}));
+        assert!(!site.as_owner("acl missing").contains("made-up"), "{mode}");
+    }
+
+    bob.ask("CONSUMER.CREATE.TASKS.billing", &json!({"config": {"durable_name": "billing"}}));
+    bob.ask("STREAM.CREATE.NEWS", &json!({"name": "NEWS", "subjects": ["news"], "retention": "interest"}));
+    site.as_owner("acl allow ann read --topic NEWS");
+    site.as_owner("acl deny ann read --group barred");
+    ann.ask("CONSUMER.CREATE.TASKS.own", &ephemeral(json!({})));
+    for (consumer, config) in [
+        ("TASKS.own", json!({"durable_name": "own"})),
+        ("TASKS.own", json!({"ack_policy": "explicit"})),
+        ("TASKS.billing", json!({})),
+        ("TASKS.barred", json!({})),
+        ("NEWS.own", json!({})),
+    ] {
+        assert_eq!(refusal(&mut ann, &format!("CONSUMER.CREATE.{consumer}"), &ephemeral(config)), 403, "{consumer}");
+    }
+
+    // The connection remembers the consumer that it has pulled from.
+    let next = Message::new("$JS.API.CONSUMER.MSG.NEXT.TASKS.own", "1");
+    assert_eq!(ann.request(next.clone()).unwrap().body, "old");
+    bob.ask("CONSUMER.CREATE.TASKS.own", &json!({"config": {"durable_name": "own"}}));
+    assert_has(&ann.request(next).unwrap_err(), "Permissions Violation");
+}
+
+#[test]
+fn a_user_deletes_its_ephemeral_consumers_and_keeps_no_name_from_a_durable_one() {
+    let (site, mut bob) = closed(1);
+    site.add_user("eve", "none");
+    site.as_owner("user grant eve --write .* --read .*");
+    site.as_owner("acl allow eve read --topic TASKS");
+    store(&mut bob, "job");
+    let [mut ann, mut eve] = ["ann", "eve"].map(|user| enter(site.node(), user).unwrap());
+
+    for ack_policy in ["none", "explicit"] {
+        ann.ask("CONSUMER.CREATE.TASKS.crew", &ephemeral(json!({ "ack_policy": ack_policy })));
+        assert_eq!(refusal(&mut eve, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
+        enter(site.node(), "ann").unwrap().ask("CONSUMER.DELETE.TASKS.crew", &json!({}));
+    }
+
+    eve.ask("CONSUMER.CREATE.TASKS.crew", &ephemeral(json!({"deliver_policy": "new"})));
+    assert_eq!(refusal(&mut ann, "CONSUMER.INFO.TASKS.crew", &json!({})), 404);
+    add_crew(&mut ann, json!({}));
+    assert_eq!(ann.request(Message::new(NEXT, "1")).unwrap().body, "job");
+    for client in [&mut ann, &mut eve] {
+        assert_eq!(refusal(client, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
+    }
+}
+
 #[test]
 fn a_revocation_narrows_subscriptions_and_publishes_at_once() {
     let (site, mut bob) = closed(1);

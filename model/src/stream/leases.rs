@@ -22,7 +22,7 @@ pub struct Leases {
     pub expires_ms: Option<i64>,
     /// The subject whose subscribers take the messages.
     pub pushes_to: Option<String>,
-    /// The consumer's configuration in its protocol's own form. Only the door and [`Self::is_ephemeral`] read it.
+    /// The consumer's configuration in its protocol's own form. Apply never reads it.
     #[serde(rename = "note")]
     pub protocol_config: String,
     /// The cursor is opened only while its log has fewer cursors with leases than this.

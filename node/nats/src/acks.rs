@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use model::stream::Receipt;
-use node_core::access::Read;
 use node_core::subjects::ReplyInbox;
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::failure::Result;
+use super::failure::Failure;
 use super::{pull, receipt};
 
 /// The acknowledgements that are read and not sent, by stream and consumer.
@@ -56,13 +55,9 @@ impl Batch {
 pub async fn send(client: &Client, batch: Batch) {
     let Batch { names, receipts, confirmed_to } = batch;
     let (stream, name) = names.split_once('.').unwrap_or_default();
-    let settling = async {
-        let cursor = client.session.cursor_for(Read, stream, name).await?;
-        Result::Ok(client.cursors().settle_leases(&cursor, &receipts).await?)
-    };
 
     let began = Instant::now();
-    let settled = settling.await;
+    let settled = client.session.acknowledge(stream, name, &receipts).await.map_err(Failure::from);
     client.shared.apis.ack.observe(began.elapsed(), settled.is_err());
 
     match settled {

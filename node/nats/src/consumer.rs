@@ -1,7 +1,7 @@
 //! The configuration of a consumer as JetStream's clients write it, and the rules of the cursor that it stands for.
 //! Invariant: a field that is not honoured is refused by name, unless it has no effect on deliveries.
 use model::named::is_default;
-use model::stream::{Leases, NamedCursorView};
+use model::stream::{Ephemeral, Leases, NamedCursorView};
 use model::subject;
 use node_core::cursors::digest;
 use serde::{Deserialize, Serialize};
@@ -20,10 +20,15 @@ const PENDING_MAX: u64 = 100_000;
 const NOTE_BYTES_MAX: usize = 4 << 10;
 
 /// What a cursor's note holds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Consumer {
     pub config: Config,
     pub created_ms: i64,
+    /// The user that has made an ephemeral consumer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub maker: Option<String>,
+    #[serde(skip)]
+    pub ephemeral: Option<Ephemeral>,
     /// The digest of the note.
     #[serde(skip)]
     pub digest: u128,
@@ -139,7 +144,12 @@ impl Consumer {
     pub fn of(view: &NamedCursorView) -> Result<Self> {
         let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.protocol_config;
         let consumer: Self = serde_json::from_str(note).map_err(|_| Failure::no_consumer())?;
-        Ok(Self { digest: digest(&[note.as_bytes()]), ..consumer })
+        Ok(Self { digest: digest(&[note.as_bytes()]), ephemeral: Ephemeral::of(&view.rules), ..consumer })
+    }
+
+    /// A durable consumer has no maker, or an update back to an ephemeral one would let that user delete it.
+    pub fn with(self, config: Config) -> Self {
+        Self { maker: self.maker.filter(|_| config.durable_name.is_empty()), config, ..self }
     }
 
     pub fn leases(&self) -> Result<Leases> {
@@ -298,7 +308,7 @@ mod tests {
         for (durable_name, is_ephemeral) in [("", true), ("billing", false)] {
             let config =
                 Config { durable_name: durable_name.to_owned(), inactive_threshold: SECOND, ..Config::default() };
-            let leases = Consumer { config, created_ms: 0, digest: 0 }.leases();
+            let leases = Consumer::default().with(config).leases();
             assert_eq!(leases.ok().map(|leases| leases.is_ephemeral()), Some(is_ephemeral));
         }
     }

@@ -60,12 +60,12 @@ impl Sent {
 
 impl Flow<'_> {
     /// Asked before each take, since a message that cannot be sent costs two commits.
-    pub fn permit(&self) -> Result<Permit<Read, NamedCursor>, StreamError> {
+    pub fn permit(&self, consumer: &Consumer) -> Result<Permit<Read, NamedCursor>, StreamError> {
         self.client.session.authorize_key(Write, Some(self.inbox.subject()))?;
         if self.subscriber.is_some() {
             self.client.session.authorize_key(Read, Some(self.inbox.subject()))?;
         }
-        Ok(self.client.session.access().authorize(&self.client.session.caller, Read, self.cursor.clone())?)
+        Ok(self.client.session.authorize_consumer(Read, &self.cursor, consumer.ephemeral.as_ref())?)
     }
 
     pub fn stream_name(&self) -> Cow<'_, str> {
@@ -89,12 +89,12 @@ impl Flow<'_> {
     }
 
     /// Waits until a take may find more, or the flow is not wanted. Cancel safe.
-    pub async fn news(&self, seen: ReadWatermark) -> Result<(), StreamError> {
-        let permit = self.permit()?;
+    pub async fn news(&self, consumer: &Consumer, seen: ReadWatermark) -> Result<(), StreamError> {
+        let permit = self.permit(consumer)?;
         tokio::select! {
             biased;
             () = self.unwanted() => Ok(()),
-            forbidden = self.client.session.access().revoked(|| self.permit().map(drop)) => Err(forbidden),
+            forbidden = self.client.session.access().revoked(|| self.permit(consumer).map(drop)) => Err(forbidden),
             news = self.client.cursors().wait_unread(&permit, seen) => news,
         }
     }
@@ -149,7 +149,7 @@ impl Flow<'_> {
         let overhead = DELIVERY_BYTES + self.stream_name().len() + self.cursor.name.len();
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
-        let permit = self.permit()?;
+        let permit = self.permit(consumer)?;
         let mut handover = client.cursors().handover();
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, &handover).await?;
         let taken = page.entries.len();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::subject;
-use node_core::access::{Describe, Read};
+use node_core::access::Read;
 use node_core::cursors::{NamedCursor, PullError, StreamError};
 use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
@@ -104,9 +104,10 @@ pub async fn run(client: &Client, asked: Asked) {
     let Asked { stream, consumer, inbox, request, at } = asked;
     let subject = || format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
     let finding = async {
-        let cursor = client.session.cursor_for(Read, &stream, &consumer).await?.into_inner();
+        let cursor = client.session.stream_for(Read, &stream).await?.cursor(&consumer);
         let known = client.consumers.lock().get(&(stream.clone(), consumer.clone())).cloned();
         let consumer = if let Some(known) = known { known } else { describe(client, &cursor).await? };
+        client.session.authorize_consumer(Read, &cursor, consumer.ephemeral.as_ref())?;
         Result::Ok((cursor, consumer))
     };
 
@@ -137,8 +138,8 @@ pub async fn run(client: &Client, asked: Asked) {
 async fn describe(client: &Client, cursor: &NamedCursor) -> Result<Arc<Consumer>> {
     let key = (cursor.stream.name().to_owned(), cursor.name.clone());
     client.consumers.lock().remove(&key);
-    let permit = client.session.access().authorize(&client.session.caller, Describe, cursor.clone())?;
-    let consumer = Arc::new(Consumer::of(&client.cursors().describe_cursor(&permit).await?)?);
+    let (_, view) = client.session.consumer_for(Read, cursor.stream.name(), &cursor.name).await?;
+    let consumer = Arc::new(Consumer::of(&view)?);
 
     let mut consumers = client.consumers.lock();
     if consumers.len() >= REMEMBERED_MAX {
@@ -163,12 +164,12 @@ async fn serve(flow: &Flow<'_>, mut consumer: Arc<Consumer>, request: Request, a
                 }
                 Err(failure) => failure,
             },
-            Err(StreamError::Forbidden(_)) => return flow.client.violate(flow.inbox.subject()),
             Err(error) => error.into(),
         };
 
         flow.client.consumers.lock().remove(&(flow.cursor.stream.name().to_owned(), flow.cursor.name.clone()));
         break match failure {
+            _ if failure.code == 403 => return flow.client.violate(flow.inbox.subject()),
             _ if failure.is_gone() => "409 Consumer Deleted".to_owned(),
             _ if failure.is_unavailable() => "409 Leadership Change".to_owned(),
             _ => format!("409 {}", failure.description),
@@ -213,7 +214,7 @@ async fn deliver(
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
-            Some(seen) => match timeout_at(until, flow.news(seen)).await {
+            Some(seen) => match timeout_at(until, flow.news(consumer, seen)).await {
                 Ok(news) => news?,
                 Err(_) => return ends("408 Request Timeout"),
             },

@@ -43,8 +43,7 @@ enum Ended {
 }
 
 async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &PushConsumer) -> Result<Ended> {
-    let cursor = client.session.cursor_for(Describe, &source.stream, &source.cursor).await?;
-    let view = client.cursors().describe_cursor(&cursor).await?;
+    let (cursor, view) = client.session.consumer_for(Describe, &source.stream, &source.cursor).await?;
     let consumer = Consumer::of(&view)?;
     let push = &consumer.config.push;
     let is_for_this = push.deliver_subject == subscriber.subject
@@ -93,23 +92,28 @@ async fn deliver(
         unasked_bytes += round.bytes;
         if consumer.config.push.flow_control && unasked_bytes >= WINDOW_BYTES {
             if std::mem::replace(&mut has_asked, true) {
-                await_answer(flow, subscriber, &request).await?;
+                await_answer(flow, consumer, subscriber, &request).await?;
             }
             flow.send_status(Headers::status("100 FlowControl Request"), &request);
             unasked_bytes = 0;
         }
         if let Some(seen) = round.drained {
-            flow.news(seen).await?;
+            flow.news(consumer, seen).await?;
         }
     }
     Ok(())
 }
 
 /// Waits until the client has answered the last request of flow control, and keeps the consumer from expiring.
-async fn await_answer(flow: &Flow<'_>, subscriber: &Subscriber, request: &str) -> std::result::Result<(), StreamError> {
+async fn await_answer(
+    flow: &Flow<'_>,
+    consumer: &Consumer,
+    subscriber: &Subscriber,
+    request: &str,
+) -> std::result::Result<(), StreamError> {
     flow.sent.lock().stalled_by = Some(request.to_owned());
     while timeout(AGAIN, subscriber.caught_up.notified()).await.is_err() && flow.is_wanted() {
-        flow.client.cursors().settle_leases(&flow.permit()?, &[]).await?;
+        flow.client.cursors().settle_leases(&flow.permit(consumer)?, &[]).await?;
     }
     flow.sent.lock().stalled_by = None;
     Ok(())

@@ -107,6 +107,17 @@ impl Access {
             .all(|right| self.judge_caller(caller, image.security(), right).allows())
     }
 
+    /// As [`Self::has_rights`], for a user that is not the caller.
+    pub(crate) fn would_allow(&self, asker: Asker<'_>, operation: Operation, guarded: &dyn Guarded) -> bool {
+        let image = self.image();
+        guarded.rights(operation, &image).iter().all(|right| self.judge(image.security(), asker, right).allows())
+    }
+
+    /// What decides about the caller's right in a closed cluster.
+    pub(crate) fn decision(&self, caller: &Caller, right: &Right<'_>) -> AccessDecision {
+        self.judge_caller(caller, self.image().security(), right)
+    }
+
     /// Whether an ACL lets the caller alter the cluster. As in Kafka, that includes its users and rules.
     pub fn has_acl_to_alter_cluster(&self, caller: &Caller) -> bool {
         let verdict = self.judge_caller(caller, self.image().security(), &Operation::Alter.on(Resource::CLUSTER));

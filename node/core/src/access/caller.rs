@@ -41,6 +41,14 @@ impl Principal {
         }
     }
 
+    /// The name, if the principal is a user of the cluster.
+    pub(crate) fn user(&self) -> Option<&str> {
+        match self {
+            Self::User { name, .. } => Some(name),
+            Self::Anonymous | Self::Configured(_) | Self::Owner => None,
+        }
+    }
+
     /// Whether requiring logins refuses this principal.
     pub fn lacks_login(&self) -> bool {
         matches!(self, Self::Anonymous | Self::Configured(_))

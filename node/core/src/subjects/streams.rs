@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::security::{Operation, Resource};
+use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, PutStream, SubjectStream, TopologyChange, topic_name};
 use model::named::Named;
 use tokio::time::sleep;
 use wire::nats::is_word;
 
 use super::{BoundStream, SubjectSession};
-use crate::access::{Action, Delete, Describe, Forbidden, Permit, Read};
+use crate::access::{Action, Delete, Describe, Forbidden, Permit};
 use crate::cluster::random_topic_id;
-use crate::cursors::{NamedCursor, StreamError, StreamHandle};
+use crate::cursors::{StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
 
 /// How often, and how many times, a change looks whether the log obeys its new rules.
@@ -78,20 +78,6 @@ impl SubjectSession {
         }
         let image = self.subjects.image();
         image.topic_by_id(stream.queue().topic).map_or(name.into(), |topic| topic.name.clone().into())
-    }
-
-    /// The cursor need not exist.
-    pub async fn cursor_for<A: Action>(
-        &self,
-        action: A,
-        stream: &str,
-        name: &str,
-    ) -> Result<Permit<A, NamedCursor>, StreamFailure> {
-        let stream = match A::OPERATION {
-            Operation::Describe => self.stream_for(Describe, stream).await?.into_inner(),
-            _ => self.stream_for(Read, stream).await?.into_inner(),
-        };
-        Ok(self.access().authorize(&self.caller, action, stream.cursor(name))?)
     }
 
     pub fn listening(&self, stream: &StreamHandle) -> Result<BoundStream, StreamFailure> {

@@ -1,6 +1,6 @@
 //! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases.
 use model::controller::security::Operation;
-use model::stream::{Delivered, Leases, NamedCursorView, Rules, StreamRefusal};
+use model::stream::{Delivered, Ephemeral, Leases, NamedCursorView, Rules, StreamRefusal};
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
 use node_core::cursors::{CursorStart, NamedCursor, RangeBound, ReadRange, StreamError};
@@ -30,7 +30,9 @@ struct Creation {
 pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8]) -> Result<Value> {
     let Creation { config, action } = json::parse(request)?;
     let config = config.complete(named.first().copied())?;
-    let cursor = client.session.cursor_for(Read, stream, &config.name).await?;
+    let named_cursor = client.session.stream_for(Read, stream).await?.cursor(&config.name);
+    let new = new_consumer(client, config.clone())?;
+    let cursor = client.session.authorize_consumer(Read, &named_cursor, new.ephemeral.as_ref())?;
     if named.len() > 1 && named[1..].join(".") != config.filter_subject {
         return Err(Failure::new(
             400,
@@ -47,13 +49,13 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
 
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
-    let seen = client.session.access().authorize(&client.session.caller, Describe, NamedCursor::clone(&cursor))?;
-    let view = match client.cursors().describe_cursor(&seen).await {
+    let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
+    let view = match to_update(client, &seen, &config).await {
         Err(StreamError::Refused(StreamRefusal::NoCursor)) if action == "update" => {
             return Err(Failure::new(400, 10149, "consumer does not exist"));
         }
         Err(StreamError::Refused(StreamRefusal::NoCursor)) => {
-            match open(client, &cursor, &config, &of_stream).await {
+            match open(client, &cursor, &new, &of_stream).await {
                 // Workers that start side by side all create their consumer.
                 Ok(()) | Err(Failure { err_code: 10013, .. }) => client.cursors().describe_cursor(&seen).await?,
                 Err(failure) => return Err(failure),
@@ -66,17 +68,44 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     if known.config == config {
         return describe(client, &cursor, &view);
     }
+    // An update needs the right to the group, whatever the consumer is or becomes.
+    let cursor = client.session.authorize_consumer(Read, &cursor, None)?;
     if action == "create" {
         return Err(Failure::new(400, 10148, "consumer already exists"));
     }
     config.check_update(&known.config)?;
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
-    let rules = rules(client, &cursor, &Consumer { config, ..known }, view.rules)?;
+    let rules = rules(client, &cursor, &known.with(config), view.rules)?;
     client.cursors().replace_rules(&cursor, view.generation, rules).await?;
     if let Some(offset) = again {
         client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
     describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
+}
+
+fn new_consumer(client: &Client, config: Config) -> Result<Consumer> {
+    let maker = client.session.user().map(str::to_owned);
+    let new = Consumer { created_ms: client.shared.clock().wall_ms(), maker, ..Consumer::default() }.with(config);
+    let rules = Rules { leases: Some(Box::new(new.leases()?)), ..Rules::default() };
+    Ok(Consumer { ephemeral: Ephemeral::of(&rules), ..new })
+}
+
+/// The cursor that `config` would update. For a durable consumer, a reader that yields its name counts as none, unless
+/// its maker turns it into that consumer.
+async fn to_update(
+    client: &Client,
+    cursor: &Permit<Describe, NamedCursor>,
+    config: &Config,
+) -> std::result::Result<NamedCursorView, StreamError> {
+    let view = client.cursors().describe_cursor(cursor).await?;
+    let yields = |known: Consumer| {
+        let is_turned = known.maker.as_deref() == client.session.user() && config.check_update(&known.config).is_ok();
+        !is_turned && known.ephemeral.is_some_and(|it| it.yields_name(client.session.retention(&cursor.stream)))
+    };
+    if !config.durable_name.is_empty() && Consumer::of(&view).is_ok_and(yields) {
+        return Err(StreamRefusal::NoCursor.into());
+    }
+    Ok(view)
 }
 
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
@@ -127,12 +156,11 @@ fn rules(client: &Client, cursor: &NamedCursor, consumer: &Consumer, before: Rul
 async fn open(
     client: &Client,
     cursor: &Permit<Read, NamedCursor>,
-    config: &Config,
+    consumer: &Consumer,
     stream: &stream::Config,
 ) -> Result<()> {
-    let consumer = Consumer { config: config.clone(), created_ms: client.shared.clock().wall_ms(), digest: 0 };
-    let rules = rules(client, cursor, &consumer, Rules::default())?;
-    let offsets = first_offsets(client, cursor, config, stream).await?;
+    let rules = rules(client, cursor, consumer, Rules::default())?;
+    let offsets = first_offsets(client, cursor, &consumer.config, stream).await?;
     let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
@@ -145,11 +173,8 @@ async fn open(
     let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), ..Leases::default() }));
     client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }, consumers_max).await?;
     client.cursors().skip(cursor, &between).await?;
-    let generation = client
-        .cursors()
-        .describe_cursor(&client.session.cursor_for(Describe, cursor.stream.name(), &cursor.name).await?)
-        .await?
-        .generation;
+    let seen = client.session.authorize_consumer(Describe, cursor, consumer.ephemeral.as_ref())?;
+    let generation = client.cursors().describe_cursor(&seen).await?.generation;
     Ok(client.cursors().replace_rules(cursor, generation, rules).await?)
 }
 
@@ -207,8 +232,11 @@ async fn first_offsets(
 }
 
 pub async fn info(client: &Client, stream: &str, name: &str) -> Result<Value> {
-    let cursor = client.session.cursor_for(Describe, stream, name).await?;
-    describe(client, &cursor, &client.cursors().describe_cursor(&cursor).await?)
+    let (cursor, view) = client.session.consumer_for(Describe, stream, name).await?;
+    if client.session.is_namesake(&cursor, &view) {
+        return Err(Failure::no_consumer());
+    }
+    describe(client, &cursor, &view)
 }
 
 fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Result<Value> {
@@ -238,14 +266,11 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
 }
 
 pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> {
-    let cursor = client.session.cursor_for(Delete, stream, name).await?;
-    let consumer = Consumer::of(
-        &client.cursors().describe_cursor(&client.session.cursor_for(Describe, stream, name).await?).await?,
-    )?;
-    if !consumer.config.durable_name.is_empty() {
+    let (cursor, view) = client.session.consumer_for(Delete, stream, name).await?;
+    if !Consumer::of(&view)?.config.durable_name.is_empty() {
         client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
     }
-    client.cursors().close(&cursor).await?;
+    client.cursors().close_generation(&cursor, view.generation).await?;
     Ok(json!({"success": true}))
 }
 

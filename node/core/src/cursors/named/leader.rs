@@ -17,11 +17,12 @@ mod upgrade;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join;
 use model::controller::topology::LogOperation;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Command, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage};
+use model::stream::{Command, Ephemeral, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage};
 use tokio::time::timeout;
 
 use crate::cursors::{
@@ -219,6 +220,16 @@ impl Cursors {
         }
 
         let start = self.start_at(handle, from).await?;
-        handle.change(Command::Open { name, token, start, rules: Named(rules) }).await
+        let yielding = handle.machine(|machine| {
+            let (which, known) = machine.stream().cursor(&name)?;
+            Ephemeral::of(known.rules())?.yields_name(machine.stream().limits().retention).then_some(which)
+        })?;
+        let replaced = yielding.filter(|_| Ephemeral::of(&rules).is_none());
+        let open = handle.change(Command::Open { name, token, start, rules: Named(rules) });
+        match replaced {
+            // Both commands are queued before either commits, so the reader's client has no time to take the name back.
+            Some(which) => join(handle.close(which), open).await.1,
+            None => open.await,
+        }
     }
 }

@@ -65,7 +65,12 @@ impl Cursors {
         self.close_generation(cursor, generation).await
     }
 
-    async fn close_generation(&self, cursor: &NamedCursor, generation: u64) -> Result<(), StreamError> {
+    /// As [`Self::close`], but spares a later cursor of the same name.
+    pub async fn close_generation(
+        &self,
+        cursor: &Permit<Delete, NamedCursor>,
+        generation: u64,
+    ) -> Result<(), StreamError> {
         match self.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
             // An attempt whose response was lost may have closed it.
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),
