@@ -315,3 +315,45 @@ fn a_member_at_another_node_who_may_not_read_a_subject_takes_none_of_its_message
     (0..MESSAGES).for_each(|_| bob.publish(&Message::new("b.1", "classified")));
     assert_eq!(bob.flush().unwrap().len(), MESSAGES);
 }
+
+/// Returns once node 1 knows the subscriptions that `far` has made, and `far` has all that Bob has sent it. Returns
+/// those messages.
+fn sent_to(far: &mut Nats, bob: &mut Nats) -> Vec<Message> {
+    let probe = far.inbox();
+    let mut heard = Vec::new();
+    until("a message crosses to the other node", || {
+        bob.publish(&Message::new(&probe, "probe"));
+        heard.extend(far.flush().unwrap());
+        heard.iter().any(|message| message.subject == probe)
+    });
+    heard.retain(|message| message.body != "probe");
+    heard
+}
+
+#[test]
+fn a_reply_with_a_message_of_a_stream_reaches_only_who_may_read_the_stream() {
+    let (site, mut bob) = closed(2);
+    site.add_user("eve", "none");
+    site.as_owner("user grant eve --write .* --read .*");
+    add_crew(&mut bob, json!({}));
+    store(&mut bob, "classified");
+    let mut bystanders =
+        [(0, "eve", "_INBOX.>"), (1, "eve", "_INBOX.*"), (1, "eve", "_INBOX.> spies"), (1, "ann", "_INBOX.>")].map(
+            |(node, user, pattern)| {
+                let mut client = enter(&site.servers.nodes[node], user).unwrap();
+                client.subscribe(pattern);
+                sent_to(&mut client, &mut bob);
+                client
+            },
+        );
+
+    assert_eq!(bob.request(Message::new(NEXT, "1")).unwrap().body, "classified");
+    assert_eq!(bob.request(Message::new("$JS.API.DIRECT.GET.TASKS.tasks.1", "")).unwrap().body, "classified");
+    bob.ask("STREAM.MSG.GET.TASKS", &json!({"seq": 1}));
+    assert_eq!(refusal(&mut bob, "STREAM.MSG.GET.TASKS", &json!({"seq": 2})), 404);
+    store(&mut bob, "x");
+
+    // The error and the PubAck reach everybody.
+    assert_eq!(bystanders.each_mut().map(|client| sent_to(client, &mut bob).len()), [2, 2, 2, 5]);
+    assert!(!site.as_owner("acl missing").contains("TASKS"));
+}

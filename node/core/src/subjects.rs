@@ -29,7 +29,8 @@ pub use crate::peer::subjects::PushConsumer;
 pub use route::RouteResult;
 pub use search::{Found, PurgeRequest};
 pub use session::{
-    BoundStream, PublishTargets, ReplyInbox, SubjectError, SubjectSession, SubjectSubscription, is_requester,
+    BoundStream, PublishTargets, Recipients, ReplyInbox, SubjectError, SubjectSession, SubjectSubscription,
+    is_requester,
 };
 pub use store::{StoreOptions, Stored};
 pub use streams::StreamFailure;

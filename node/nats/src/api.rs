@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use node_core::cursors::StreamHandle;
-use node_core::subjects::ReplyInbox;
+use node_core::subjects::{Recipients, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
@@ -41,11 +41,15 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
     client.shared.metrics().api(LISTENER, kind).observe(began.elapsed(), outcome.is_err());
     client.shared.answered.fetch_add(1, Relaxed);
     client.shared.failed.fetch_add(outcome.is_err().into(), Relaxed);
+    let recipients = match asked.strip_prefix("STREAM.MSG.GET.") {
+        Some(stream) if outcome.is_ok() => Recipients::ReadersOf(stream),
+        _ => Recipients::All,
+    };
     let mut answer = outcome.unwrap_or_else(|failure| json!({"error": failure}));
     answer["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
     if let Some(inbox) = inbox {
         client.output.wait_for_space().await;
-        client.answer_json(&inbox, &answer);
+        client.answer_only(recipients, &inbox, &[], answer.to_string().as_bytes());
     }
 }
 

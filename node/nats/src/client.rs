@@ -6,7 +6,7 @@ use model::GroupId;
 use model::controller::topology::SubjectStream;
 use node_core::cursors::Cursors;
 use node_core::listening::WriteBuffer;
-use node_core::subjects::{BoundStream, ReplyInbox, SubjectSession, Subjects};
+use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
@@ -80,7 +80,11 @@ impl Client {
     }
 
     pub fn answer(&self, inbox: &ReplyInbox, headers: &[u8], payload: &[u8]) {
-        self.session.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, None);
+        self.answer_only(Recipients::All, inbox, headers, payload);
+    }
+
+    pub fn answer_only(&self, recipients: Recipients<'_>, inbox: &ReplyInbox, headers: &[u8], payload: &[u8]) {
+        self.session.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, recipients);
     }
 
     pub fn answer_json(&self, inbox: &ReplyInbox, json: &Value) {

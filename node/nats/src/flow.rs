@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
 use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, StreamEntry, StreamError, TakeRequest};
-use node_core::subjects::ReplyInbox;
+use node_core::subjects::{Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -99,14 +99,19 @@ impl Flow<'_> {
         }
     }
 
-    /// Returns whether anybody has got the message.
-    fn send(&self, message: Message<'_>) -> bool {
+    /// Returns whether anybody has got the message. A pull sends it to `of_pull`.
+    fn send(&self, message: Message<'_>, of_pull: Recipients<'_>) -> bool {
         self.sent.lock().at = Instant::now();
-        self.client.session.send(&self.inbox, message, self.subscriber.as_ref().map(|(_, id)| *id))
+        let recipients = match &self.subscriber {
+            Some((_, id)) => Recipients::Pushed(*id),
+            None => of_pull,
+        };
+        self.client.session.send(&self.inbox, message, recipients)
     }
 
     pub fn send_status(&self, status: Headers, reply: &str) {
-        self.send(Message { subject: self.inbox.subject(), reply, headers: &status.build(), payload: &[] });
+        let headers = status.build();
+        self.send(Message { subject: self.inbox.subject(), reply, headers: &headers, payload: &[] }, Recipients::All);
     }
 
     /// Sends a heartbeat whenever nothing was sent for `nanos`, during elections too. Never returns.
@@ -202,7 +207,7 @@ impl Flow<'_> {
         };
 
         self.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
-        self.send(message).then(|| message.bytes())
+        self.send(message, Recipients::ReadersOf(self.cursor.stream.name())).then(|| message.bytes())
     }
 
     /// Publishes the advisory of a message that has had all its deliveries.

@@ -1,6 +1,8 @@
 //! What nodes tell each other of subjects.
+use model::named::Report;
+
 use super::{check, pin, variants};
-use crate::peer::subjects::{Batch, Interest, PushConsumer, Role, Taken};
+use crate::peer::subjects::{Batch, Interest, PushConsumer, Role, Supplement, Taken};
 
 #[test]
 fn batches() {
@@ -14,5 +16,13 @@ fn batches() {
             Member: Role::Member("workers".to_owned());
             Source: Role::Source(PushConsumer { stream: "ORDERS".to_owned(), cursor: "mail".to_owned(), generation: 70_000 });
         });
+    });
+}
+
+#[test]
+fn supplements() {
+    check("18/subjects", |golden| {
+        let supplement = Supplement { streams: [(300, "ORDERS".to_owned())].into() };
+        pin(golden, "Supplement", &Report(supplement));
     });
 }

@@ -1,7 +1,11 @@
 //! What nodes tell each other of subjects: who is interested, and the messages. From peer format 17 on, on a lane of
 //! its own. The head of a request is a [`Batch`], and its one part holds the texts and bytes of the messages.
+//! From peer format 18 on, a [`Supplement`] may follow them in that part.
+use std::collections::BTreeMap;
 use std::io;
 
+use bytes::Bytes;
+use model::named::{Report, is_default};
 use serde::{Deserialize, Serialize};
 
 /// A head must have room for all interests of one node.
@@ -46,6 +50,15 @@ pub struct Batch {
     pub messages: Vec<[u32; 7]>,
 }
 
+/// What the receiver of a batch needs to judge rights. A node of format 17 reads no further than the last message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Supplement {
+    /// By the place of a message in the batch, the stream that its subscribers must be allowed to read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub streams: BTreeMap<usize, String>,
+}
+
 /// The response to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
@@ -56,6 +69,20 @@ pub struct Taken {
 impl Batch {
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         super::messages::decode(bytes, HEAD_BYTES_MAX)
+    }
+}
+
+impl Supplement {
+    pub fn encode(&self) -> Bytes {
+        storage::codec::encode(&Report(self))
+    }
+
+    /// `bytes` are those after the last message, if there are any.
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        super::messages::decode(bytes, HEAD_BYTES_MAX).map(|Report(supplement)| supplement)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tells each node that serves subjects this node's interests, and its messages. Bounded by `WAITING_BYTES_MAX`.
 //! Invariants: a link has one batch in flight, and a batch has interests before messages, so a reply finds the inbox
 //! of its request; after any doubt the other node gets all interests again, and no message twice.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +22,13 @@ use super::route::{Envelope, Route};
 use crate::cluster::ListenerKind;
 use crate::cursors::Offers;
 use crate::peer::link::Failure;
-use crate::peer::subjects::{Batch, Interest, Taken};
+use crate::peer::subjects::{Batch, Interest, Supplement, Taken};
+use crate::seams::formats::V18;
 
 /// The messages that wait for one node; further ones are dropped. From a quarter of it on, publishers pause.
 const WAITING_BYTES_MAX: usize = 64 << 20;
+/// What the name of a message's stream counts there.
+const STREAM_BYTES: usize = 300;
 /// Beyond so many changed interests, all are sent.
 const CHANGES_MAX: usize = 64 << 10;
 /// How often a link looks whether the other node lives, and still knows this node's interests.
@@ -48,6 +51,8 @@ struct Waiting {
     changed: Option<BTreeSet<Arc<Interest>>>,
     messages: Vec<[u32; 7]>,
     bytes: Vec<u8>,
+    /// As [`Supplement::streams`].
+    streams: BTreeMap<usize, String>,
 }
 
 impl Link {
@@ -137,13 +142,17 @@ impl Subjects {
         let fields = [vhost, to, groups, subject, reply, headers, payload];
 
         let mut waiting = link.waiting.lock();
-        let bytes = waiting.bytes.len() + size_of_val(&waiting.messages[..]);
+        let bytes = waiting.bytes.len() + size_of_val(&waiting.messages[..]) + STREAM_BYTES * waiting.streams.len();
         if bytes >= WAITING_BYTES_MAX {
             self.metrics.traffic.subjects.dropped.inc();
             return true;
         }
         if waiting.messages.is_empty() {
             link.filled.notify_one();
+        }
+        if let Some(stream) = envelope.stream {
+            let place = waiting.messages.len();
+            waiting.streams.insert(place, stream.to_owned());
         }
         waiting.messages.push(fields.map(|field| field.len() as u32));
         fields.into_iter().for_each(|field| waiting.bytes.extend_from_slice(field));
@@ -159,7 +168,7 @@ impl Subjects {
             if !self.is_served(node) {
                 let lost = std::mem::take(&mut *link.waiting.lock());
                 self.metrics.traffic.subjects.dropped.inc_by(lost.messages.len() as u64);
-            } else if let Some(next) = self.next_batch(&link) {
+            } else if let Some(next) = self.next_batch(node, &link) {
                 self.send_batch(node, &link, next).await;
             }
             drop(timeout(CHECK, link.filled.notified()).await);
@@ -172,10 +181,12 @@ impl Subjects {
     }
 
     /// `None` if the other node neither lacks anything nor has anything to forget.
-    fn next_batch(&self, link: &Link) -> Option<Outgoing> {
+    fn next_batch(&self, node: NodeId, link: &Link) -> Option<Outgoing> {
+        // While the format is unknown, a supplement does no harm, and its absence might.
+        let takes_supplement = self.peers.format(node).is_none_or(|format| format >= V18);
         let state = self.0.state.read();
         let fresh = Waiting { changed: Some(BTreeSet::new()), ..Waiting::default() };
-        let Waiting { changed, messages, bytes } = std::mem::replace(&mut *link.waiting.lock(), fresh);
+        let Waiting { changed, messages, mut bytes, streams } = std::mem::replace(&mut *link.waiting.lock(), fresh);
         if changed.as_ref().is_some_and(BTreeSet::is_empty) && messages.is_empty() && state.own.is_empty() {
             return None;
         }
@@ -187,6 +198,10 @@ impl Subjects {
             None => state.own.keys().map(count).collect(),
         };
         let batch = Batch { is_whole: changed.is_none(), counts, messages };
+        let supplement = Supplement { streams };
+        if takes_supplement && supplement != Supplement::default() {
+            bytes.extend_from_slice(&supplement.encode());
+        }
         Some(Outgoing { batch, part: bytes.into(), version: state.version })
     }
 
@@ -213,6 +228,11 @@ impl Subjects {
 
     /// Takes a batch from another node.
     pub(crate) fn receive(&self, from: NodeId, batch: Batch, mut part: &[u8]) -> Taken {
+        let message_bytes: usize = batch.messages.iter().flatten().map(|length| *length as usize).sum();
+        let Some(Ok(supplement)) = part.get(message_bytes..).map(Supplement::decode) else {
+            return Taken { knows_sender: false };
+        };
+
         if batch.is_whole || !batch.counts.is_empty() {
             self.change(|state| {
                 if batch.is_whole {
@@ -225,8 +245,10 @@ impl Subjects {
             });
         }
 
-        for envelope in batch.messages.into_iter().map_while(|lengths| envelope(lengths, &mut part)) {
-            self.route(envelope);
+        for (place, envelope) in
+            batch.messages.into_iter().map_while(|lengths| envelope(lengths, &mut part)).enumerate()
+        {
+            self.route(Envelope { stream: supplement.streams.get(&place).map(String::as_str), ..envelope });
         }
         Taken { knows_sender: self.0.state.read().senders.contains(&from) }
     }
@@ -244,5 +266,5 @@ fn envelope<'a>(lengths: [u32; 7], part: &mut &'a [u8]) -> Option<Envelope<'a>> 
     let [vhost, to, groups, subject, reply, headers, payload] = lengths.map(|length| part.split_off(..length as usize));
     let text = |field: Option<&'a [u8]>| str::from_utf8(field?).ok();
     let message = Message { subject: text(subject)?, reply: text(reply)?, headers: headers?, payload: payload? };
-    Some(Envelope { vhost: text(vhost)?, to: text(to)?, message, way: Route::Forwarded(text(groups)?) })
+    Some(Envelope { vhost: text(vhost)?, to: text(to)?, message, way: Route::Forwarded(text(groups)?), stream: None })
 }

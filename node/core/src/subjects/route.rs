@@ -19,6 +19,8 @@ pub(super) struct Envelope<'a> {
     pub(super) to: &'a str,
     pub(super) message: Message<'a>,
     pub(super) way: Route<'a>,
+    /// The stream that the message is from, if only its readers may get it.
+    pub(super) stream: Option<&'a str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,9 +50,12 @@ enum Member<'a> {
 impl Subjects {
     pub(super) fn route(&self, envelope: Envelope<'_>) -> RouteResult {
         let is_closed = self.0.access.switches().authorization == Authorization::Closed;
+        let envelope = Envelope { stream: envelope.stream.filter(|_| is_closed), ..envelope };
+        let stream = envelope.stream.map(|name| self.guard_of(envelope.vhost, name));
         let give = |local: &Local| {
             envelope.way != Route::NoEcho(local.session)
                 && (!is_closed || self.may_read(local, envelope.vhost, envelope.to))
+                && stream.as_deref().is_none_or(|stream| self.0.access.may(&local.caller, Operation::Read, stream))
                 && local.receiver.deliver(&envelope.message)
         };
         let has_arrived = matches!(envelope.way, Route::Forwarded(_));

@@ -63,6 +63,16 @@ pub enum SubjectError {
 #[derive(Clone, Debug)]
 pub struct ReplyInbox(String);
 
+/// Which subscribers of an inbox get an answer of the node.
+#[derive(Clone, Copy, Debug)]
+pub enum Recipients<'a> {
+    All,
+    /// Those that may read this stream, whose message the answer carries.
+    ReadersOf(&'a str),
+    /// All, and within its group this subscription, for which a push has taken the message.
+    Pushed(u64),
+}
+
 /// A subscription, until it is dropped.
 pub struct SubjectSubscription {
     subjects: Subjects,
@@ -217,11 +227,15 @@ impl SubjectSession {
         if subject.starts_with(SYSTEM) { Err(SubjectError::System) } else { self.check_publish(subject) }
     }
 
-    /// Sends the node's answer to the subscribers of an inbox, and to no stream or queue. In a group it goes to the
-    /// subscription `through`. Returns whether anybody has got it.
-    pub fn send(&self, inbox: &ReplyInbox, message: Message<'_>, through: Option<u64>) -> bool {
-        let way = through.map_or(Route::ToAll, Route::Prefer);
-        self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way }).has_receivers
+    /// Sends the node's answer to the subscribers of an inbox, and to no stream or queue. Returns whether anybody has
+    /// got it.
+    pub fn send(&self, inbox: &ReplyInbox, message: Message<'_>, recipients: Recipients<'_>) -> bool {
+        let (way, stream) = match recipients {
+            Recipients::All => (Route::ToAll, None),
+            Recipients::ReadersOf(stream) => (Route::ToAll, Some(stream)),
+            Recipients::Pushed(id) => (Route::Prefer(id), None),
+        };
+        self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way, stream }).has_receivers
     }
 
     /// Shows a request to the node also to its subject's subscribers, if the client may publish to them.
@@ -235,7 +249,13 @@ impl SubjectSession {
         if self.is_heard(request.subject) && subject::is_valid(request.subject) && is_allowed() {
             // Only the node answers.
             let message = Message { reply: "", headers: &[], ..request };
-            self.subjects.route(Envelope { vhost: &self.vhost, to: request.subject, message, way: Route::ToAll });
+            self.subjects.route(Envelope {
+                vhost: &self.vhost,
+                to: request.subject,
+                message,
+                way: Route::ToAll,
+                stream: None,
+            });
         }
     }
 
@@ -256,7 +276,8 @@ impl SubjectSession {
 
         self.subjects.metrics.traffic.subjects.published.inc();
         let way = if echoes { Route::ToAll } else { Route::NoEcho(self.id) };
-        let mut heard = self.subjects.route(Envelope { vhost: &self.vhost, to: message.subject, message, way });
+        let mut heard =
+            self.subjects.route(Envelope { vhost: &self.vhost, to: message.subject, message, way, stream: None });
         heard.has_receivers |= stream.is_some() || !queues.is_empty();
         Ok(PublishTargets { heard, stream, copies: self.copy_to(queues, message) })
     }

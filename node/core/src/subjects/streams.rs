@@ -10,8 +10,8 @@ use model::named::Named;
 use tokio::time::sleep;
 use wire::nats::is_word;
 
-use super::{BoundStream, SubjectSession};
-use crate::access::{Action, Delete, Describe, Forbidden, Permit};
+use super::{BoundStream, SubjectSession, Subjects};
+use crate::access::{Action, Delete, Describe, Forbidden, Guarded, Permit};
 use crate::cluster::random_topic_id;
 use crate::cursors::{StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
@@ -42,6 +42,25 @@ impl From<Forbidden> for StreamFailure {
     }
 }
 
+impl Subjects {
+    fn find(&self, vhost: &str, name: &str) -> Option<StreamHandle> {
+        match vhost {
+            DEFAULT_VHOST => {
+                self.queues().stream(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST)
+            }
+            _ => self.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::of_queue),
+        }
+    }
+
+    /// What the rights to a stream's messages are asked for. This node's image may lack the stream.
+    pub(super) fn guard_of(&self, vhost: &str, name: &str) -> Box<dyn Guarded> {
+        match self.find(vhost, name) {
+            Some(stream) => Box::new(stream),
+            None => Box::new(Resource { name: topic_name(vhost, name).into(), ..Resource::topic("") }),
+        }
+    }
+}
+
 impl SubjectSession {
     /// A stream or a queue of the virtual host, or else a topic of one partition. A caller that may not do `action` to
     /// it never learns whether it exists.
@@ -57,16 +76,7 @@ impl SubjectSession {
     }
 
     fn find(&self, name: &str) -> Option<StreamHandle> {
-        match self.vhost.as_str() {
-            DEFAULT_VHOST => self
-                .subjects
-                .queues()
-                .stream(name)
-                .ok()
-                .flatten()
-                .filter(|stream| stream.queue().vhost == DEFAULT_VHOST),
-            vhost => self.subjects.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::of_queue),
-        }
+        self.subjects.find(&self.vhost, name)
     }
 
     /// The name that clients get to see, and send back as one word of a subject. A log whose own name cannot be such a

@@ -6,7 +6,7 @@ use model::stream::UnmetCondition;
 use model::subject;
 use node_core::access::{Delete, Permit, Read};
 use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
-use node_core::subjects::{PurgeRequest, ReplyInbox};
+use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -115,7 +115,12 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     let headers = headers_of(&entry, &subject, &own.each_ref().map(|(name, _)| *name));
     let headers = own.iter().fold(headers, |block, (name, value)| block.with(name, value));
     client.output.wait_for_space().await;
-    client.answer(inbox, &headers.build(), entry.record.value.as_deref().unwrap_or_default());
+    client.answer_only(
+        Recipients::ReadersOf(name),
+        inbox,
+        &headers.build(),
+        entry.record.value.as_deref().unwrap_or_default(),
+    );
 }
 
 pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
