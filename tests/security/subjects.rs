@@ -316,8 +316,7 @@ fn a_member_at_another_node_who_may_not_read_a_subject_takes_none_of_its_message
     assert_eq!(bob.flush().unwrap().len(), MESSAGES);
 }
 
-/// Returns once node 1 knows the subscriptions that `far` has made, and `far` has all that Bob has sent it. Returns
-/// those messages.
+/// The messages that Bob's node has sent to `far`. Returns once that node knows the subscriptions of `far`.
 fn sent_to(far: &mut Nats, bob: &mut Nats) -> Vec<Message> {
     let probe = far.inbox();
     let mut heard = Vec::new();
@@ -338,7 +337,7 @@ fn a_reply_with_a_message_of_a_stream_reaches_only_who_may_read_the_stream() {
     add_crew(&mut bob, json!({}));
     store(&mut bob, "classified");
     let mut bystanders =
-        [(0, "eve", "_INBOX.>"), (1, "eve", "_INBOX.*"), (1, "eve", "_INBOX.> spies"), (1, "ann", "_INBOX.>")].map(
+        [(0, "eve", "_INBOX.>"), (1, "eve", "_INBOX.> spies"), (1, "eve", "_INBOX.*"), (1, "ann", "_INBOX.>")].map(
             |(node, user, pattern)| {
                 let mut client = enter(&site.servers.nodes[node], user).unwrap();
                 client.subscribe(pattern);
@@ -356,4 +355,29 @@ fn a_reply_with_a_message_of_a_stream_reaches_only_who_may_read_the_stream() {
     // The error and the PubAck reach everybody.
     assert_eq!(bystanders.each_mut().map(|client| sent_to(client, &mut bob).len()), [2, 2, 2, 5]);
     assert!(!site.as_owner("acl missing").contains("TASKS"));
+}
+
+#[test]
+fn a_member_at_another_node_leaves_its_group_for_the_subjects_and_the_time_that_it_may_not_read() {
+    const MESSAGES: usize = 40;
+    let (site, mut bob) = closed(2);
+    site.as_owner("acl mode watch");
+    site.as_owner("user grant ann --exchange amq.nats --write .* --read ^(_INBOX|a.[^x])");
+    let mut ann = enter(&site.servers.nodes[1], "ann").unwrap();
+    ann.subscribe("a.* crew");
+    sent_to(&mut ann, &mut bob);
+    bob.subscribe("a.* crew");
+
+    let mut shares = |subject: &str| {
+        (0..MESSAGES).for_each(|_| bob.publish(&Message::new(subject, "job")));
+        let own = bob.flush().unwrap().len();
+        assert_eq!(own + sent_to(&mut ann, &mut bob).len(), MESSAGES, "{subject}");
+        own < MESSAGES
+    };
+    site.as_owner("acl mode closed --force");
+    assert!(shares("a.1") && !shares("a.x"));
+    site.as_owner("user grant ann --exchange amq.nats --write .* --read ^_INBOX");
+    assert!(!shares("a.1"));
+    site.as_owner("user revoke ann --exchange amq.nats");
+    assert!(shares("a.x"));
 }

@@ -103,7 +103,7 @@ impl Flow<'_> {
     fn send(&self, message: Message<'_>, of_pull: Recipients<'_>) -> bool {
         self.sent.lock().at = Instant::now();
         let recipients = match &self.subscriber {
-            Some((_, id)) => Recipients::Pushed(*id),
+            Some((subscriber, id)) => Recipients::Pushed { id: *id, group: subscriber.group.as_deref() },
             None => of_pull,
         };
         self.client.session.send(&self.inbox, message, recipients)

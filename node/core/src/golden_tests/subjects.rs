@@ -2,7 +2,7 @@
 use model::named::Report;
 
 use super::{check, pin, variants};
-use crate::peer::subjects::{Batch, Interest, PushConsumer, Role, Supplement, Taken};
+use crate::peer::subjects::{Batch, Interest, MemberLogin, PushConsumer, Role, Supplement, Taken};
 
 #[test]
 fn batches() {
@@ -22,7 +22,9 @@ fn batches() {
 #[test]
 fn supplements() {
     check("18/subjects", |golden| {
-        let supplement = Supplement { streams: [(300, "ORDERS".to_owned())].into() };
+        let login = MemberLogin { user: "ann".to_owned(), address: [10, 0, 0, 7].into() };
+        let supplement =
+            Supplement { streams: [(300, "ORDERS".to_owned())].into(), logins: [(2, [login].into())].into() };
         pin(golden, "Supplement", &Report(supplement));
     });
 }

@@ -1,8 +1,9 @@
 //! What nodes tell each other of subjects: who is interested, and the messages. From peer format 17 on, on a lane of
 //! its own. The head of a request is a [`Batch`], and its one part holds the texts and bytes of the messages.
 //! From peer format 18 on, a [`Supplement`] may follow them in that part.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use model::named::{Report, is_default};
@@ -57,6 +58,16 @@ pub struct Supplement {
     /// By the place of a message in the batch, the stream that its subscribers must be allowed to read.
     #[serde(skip_serializing_if = "is_default")]
     pub streams: BTreeMap<usize, String>,
+    /// By the place of an interest in the batch, who all the sender's members of that group are.
+    #[serde(skip_serializing_if = "is_default")]
+    pub logins: BTreeMap<usize, BTreeSet<MemberLogin>>,
+}
+
+/// A member of a queue group, as far as its rights depend on it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MemberLogin {
+    pub user: String,
+    pub address: IpAddr,
 }
 
 /// The response to a batch.

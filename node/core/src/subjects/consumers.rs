@@ -102,7 +102,7 @@ impl SubjectSession {
     pub async fn acknowledge(&self, stream: &str, name: &str, receipts: &[Receipt]) -> Result<(), StreamFailure> {
         let cursor = self.stream_for(Read, stream).await?.cursor(name);
         if !self.is_open() && !self.on_group(Operation::Read, &cursor).allows() {
-            let (_, view) = self.consumer_for(Read, stream, name).await?;
+            let (_, view) = Box::pin(self.consumer_for(Read, stream, name)).await?;
             if Ephemeral::of(&view.rules).is_some_and(|it| self.needs_no_group(Operation::Read, &cursor, &it)) {
                 return Ok(());
             }

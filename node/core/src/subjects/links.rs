@@ -19,18 +19,21 @@ use wire::nats::Message;
 
 use super::Subjects;
 use super::route::{Envelope, Route};
+use super::table::Table;
 use crate::cluster::ListenerKind;
 use crate::cursors::Offers;
 use crate::peer::link::Failure;
-use crate::peer::subjects::{Batch, Interest, Supplement, Taken};
+use crate::peer::subjects::{Batch, Interest, MemberLogin, Supplement, Taken};
 use crate::seams::formats::V18;
 
 /// The messages that wait for one node; further ones are dropped. From a quarter of it on, publishers pause.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// What the name of a message's stream counts there.
+/// What the name of a waiting message's stream counts towards that bound.
 const STREAM_BYTES: usize = 300;
 /// Beyond so many changed interests, all are sent.
 const CHANGES_MAX: usize = 64 << 10;
+/// The logins of one batch, so that it fits into a frame. The members beyond them are judged only by their own node.
+const LOGINS_MAX: usize = 64 << 10;
 /// How often a link looks whether the other node lives, and still knows this node's interests.
 const CHECK: Duration = Duration::from_millis(250);
 const AGAIN: Duration = Duration::from_millis(10);
@@ -198,7 +201,7 @@ impl Subjects {
             None => state.own.keys().map(count).collect(),
         };
         let batch = Batch { is_whole: changed.is_none(), counts, messages };
-        let supplement = Supplement { streams };
+        let supplement = Supplement { streams, logins: logins_of(&state.table, &batch) };
         if takes_supplement && supplement != Supplement::default() {
             bytes.extend_from_slice(&supplement.encode());
         }
@@ -229,7 +232,7 @@ impl Subjects {
     /// Takes a batch from another node.
     pub(crate) fn receive(&self, from: NodeId, batch: Batch, mut part: &[u8]) -> Taken {
         let message_bytes: usize = batch.messages.iter().flatten().map(|length| *length as usize).sum();
-        let Some(Ok(supplement)) = part.get(message_bytes..).map(Supplement::decode) else {
+        let Some(Ok(Supplement { streams, mut logins })) = part.get(message_bytes..).map(Supplement::decode) else {
             return Taken { knows_sender: false };
         };
 
@@ -240,7 +243,12 @@ impl Subjects {
                     state.senders.insert(from);
                 }
                 if state.senders.contains(&from) {
-                    batch.counts.iter().for_each(|(interest, count)| state.table.set(from, interest, *count));
+                    for (place, (interest, count)) in batch.counts.iter().enumerate() {
+                        state.table.set(from, interest, *count);
+                        if let Some(logins) = logins.remove(&place) {
+                            state.table.set_logins(from, interest, logins);
+                        }
+                    }
                 }
             });
         }
@@ -248,7 +256,7 @@ impl Subjects {
         for (place, envelope) in
             batch.messages.into_iter().map_while(|lengths| envelope(lengths, &mut part)).enumerate()
         {
-            self.route(Envelope { stream: supplement.streams.get(&place).map(String::as_str), ..envelope });
+            self.route(Envelope { stream: streams.get(&place).map(String::as_str), ..envelope });
         }
         Taken { knows_sender: self.0.state.read().senders.contains(&from) }
     }
@@ -259,6 +267,19 @@ struct Outgoing {
     batch: Batch,
     part: Bytes,
     version: u64,
+}
+
+/// As [`Supplement::logins`].
+fn logins_of(table: &Table, batch: &Batch) -> BTreeMap<usize, BTreeSet<MemberLogin>> {
+    let mut all = BTreeMap::new();
+    let mut room = LOGINS_MAX;
+    for (place, (interest, _)) in batch.counts.iter().enumerate() {
+        if let Some(logins) = table.own_logins(interest).filter(|logins| logins.len() <= room) {
+            room -= logins.len();
+            all.insert(place, logins);
+        }
+    }
+    all
 }
 
 /// Takes the next message off the part of a batch.

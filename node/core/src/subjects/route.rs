@@ -1,15 +1,18 @@
 //! Hands one message to every subscriber, and to one member of each group. It crosses to another node once.
-//! Invariant: a subscription gets only the subjects that its caller may read now, whatever its pattern.
+//! Invariant: a subscription gets only the subjects that its caller may read now, whatever its pattern; and a
+//! member that may not get a message is not drawn for it, at whichever node it is.
 use std::collections::BTreeMap;
 use std::iter::repeat_n;
 
 use model::NodeId;
-use model::controller::security::{Authorization, Operation, Resource};
+use model::controller::security::{Asker, Authorization, Operation, Resource};
 use model::controller::topology::SUBJECTS_EXCHANGE;
 use wire::nats::Message;
 
 use super::Subjects;
 use super::table::{Local, Members};
+use crate::access::Guarded;
+use crate::peer::subjects::MemberLogin;
 
 /// A message on its way.
 #[derive(Clone, Copy)]
@@ -29,7 +32,10 @@ pub(super) enum Route<'a> {
     /// To all but the subscriptions of this session.
     NoEcho(u64),
     /// To all, and within its group to this subscription.
-    Prefer(u64),
+    Prefer {
+        id: u64,
+        group: Option<&'a str>,
+    },
     /// From another node: to the subscribers here, and to a member here of these groups, with blanks between them.
     Forwarded(&'a str),
 }
@@ -79,7 +85,17 @@ impl Subjects {
             if matches!(envelope.way, Route::Forwarded(wanted) if !wanted.split(' ').any(|group| group == name)) {
                 continue;
             }
-            match choose(&members, envelope.way, give) {
+            // In a closed cluster no member stands in for the one whose rights have taken a pushed message.
+            let only = match envelope.way {
+                Route::Prefer { id, group } if is_closed && group == Some(name) => Some(id),
+                _ => None,
+            };
+            let takes = |member: &Member<'_>| match *member {
+                Member::Local(local) => only.is_none_or(|id| id == local.id) && give(local),
+                Member::At(_) if only.is_some() => false,
+                Member::At(node) => !is_closed || self.may_get_at(node, &members, &envelope, stream.as_deref()),
+            };
+            match choose(&members, envelope.way, takes) {
                 Some(Member::Local(_)) => heard.has_receivers = true,
                 Some(Member::At(node)) => nodes.entry(node).or_default().push(name),
                 None => {}
@@ -94,6 +110,25 @@ impl Subjects {
         heard
     }
 
+    /// Whether a member at another node may get the message. A member whose login is unknown counts as allowed.
+    fn may_get_at(
+        &self,
+        node: NodeId,
+        all: &[&Members],
+        envelope: &Envelope<'_>,
+        stream: Option<&dyn Guarded>,
+    ) -> bool {
+        let exchange = Resource::exchange(envelope.vhost, SUBJECTS_EXCHANGE);
+        let key = exchange.clone().with_key(envelope.to);
+        let may_get = |login: &MemberLogin| {
+            let asker = Asker { user: &login.user, address: Some(login.address) };
+            let may = |guarded: &dyn Guarded| self.0.access.would_allow(asker, Operation::Read, guarded);
+            may(&exchange) && may(&key) && stream.is_none_or(may)
+        };
+        let mut there = all.iter().filter(|members| members.nodes.contains_key(&node));
+        there.any(|members| members.logins.get(&node).is_none_or(|logins| logins.iter().any(may_get)))
+    }
+
     pub(super) fn may_read(&self, local: &Local, vhost: &str, subject: &str) -> bool {
         let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
         let may = |resource: &Resource<'_>| self.0.access.may(&local.caller, Operation::Read, resource);
@@ -101,8 +136,8 @@ impl Subjects {
     }
 }
 
-/// Draws a member of a group, and goes on from there until one has taken the message or is at another node.
-fn choose<'a>(all: &[&'a Members], way: Route<'_>, give: impl Fn(&Local) -> bool) -> Option<Member<'a>> {
+/// Draws a member of a group, and goes on from there until one takes the message.
+fn choose<'a>(all: &[&'a Members], way: Route<'_>, takes: impl Fn(&Member<'_>) -> bool) -> Option<Member<'a>> {
     let members = all.iter().flat_map(|members| {
         let nodes = members.nodes.iter().filter(move |_| !matches!(way, Route::Forwarded(_)));
         let elsewhere = nodes.flat_map(|(node, count)| repeat_n(Member::At(*node), *count as usize));
@@ -110,10 +145,8 @@ fn choose<'a>(all: &[&'a Members], way: Route<'_>, give: impl Fn(&Local) -> bool
     });
     let count = members.clone().count();
     let drawn = members.cycle().skip(rand::random_range(0..count.max(1))).take(count);
-    let preferred = if let Route::Prefer(id) = way { all.iter().find_map(|it| it.locals.get(&id)) } else { None };
+    let preferred =
+        if let Route::Prefer { id, .. } = way { all.iter().find_map(|it| it.locals.get(&id)) } else { None };
 
-    preferred.map(Member::Local).into_iter().chain(drawn).find(|member| match member {
-        Member::Local(local) => give(local),
-        Member::At(_) => true,
-    })
+    preferred.map(Member::Local).into_iter().chain(drawn).find(takes)
 }

@@ -70,7 +70,10 @@ pub enum Recipients<'a> {
     /// Those that may read this stream, whose message the answer carries.
     ReadersOf(&'a str),
     /// All, and within its group this subscription, for which a push has taken the message.
-    Pushed(u64),
+    Pushed {
+        id: u64,
+        group: Option<&'a str>,
+    },
 }
 
 /// A subscription, until it is dropped.
@@ -185,8 +188,8 @@ impl SubjectSession {
         if !subject::is_valid(subject) {
             return Err(SubjectError::Invalid);
         }
-        // A pattern is asked for with each message. Other nodes cannot do that for the member that they choose, so
-        // in a group it needs what a binding does.
+        // A pattern is asked for with each message. A node of peer format 17 cannot do that for a member that it
+        // draws elsewhere, so in a group the pattern needs what a binding does.
         let key = (group.is_some() || !subject::has_wildcard(subject)).then(|| subject::binding_key(subject));
         self.authorize_key(Read, key.as_deref())?;
         let role = group.map_or(Role::Subscriber, |group| Role::Member(group.to_owned()));
@@ -233,7 +236,7 @@ impl SubjectSession {
         let (way, stream) = match recipients {
             Recipients::All => (Route::ToAll, None),
             Recipients::ReadersOf(stream) => (Route::ToAll, Some(stream)),
-            Recipients::Pushed(id) => (Route::Prefer(id), None),
+            Recipients::Pushed { id, group } => (Route::Prefer { id, group }, None),
         };
         self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way, stream }).has_receivers
     }

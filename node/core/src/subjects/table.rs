@@ -8,7 +8,7 @@ use model::subject::{ONE, REST};
 use wire::nats::Message;
 
 use crate::access::Caller;
-use crate::peer::subjects::{Interest, PushConsumer, Role};
+use crate::peer::subjects::{Interest, MemberLogin, PushConsumer, Role};
 
 /// Where the messages of a subscription go. Called while the table is locked, so it must neither wait nor subscribe.
 pub trait Receiver: Send + Sync {
@@ -33,6 +33,8 @@ pub(super) struct Members {
     pub(super) locals: BTreeMap<u64, Local>,
     /// How many each other node has.
     pub(super) nodes: BTreeMap<NodeId, u32>,
+    /// Who the members of a group at another node are, if that node has said so.
+    pub(super) logins: BTreeMap<NodeId, BTreeSet<MemberLogin>>,
 }
 
 /// The interests in one pattern.
@@ -59,6 +61,11 @@ pub(super) struct Table {
 impl Members {
     fn len(&self) -> usize {
         self.locals.len() + self.nodes.len()
+    }
+
+    fn forget(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+        self.logins.remove(&node);
     }
 }
 
@@ -158,20 +165,39 @@ impl Table {
                 let members = audience.groups.values().chain([&audience.subscribers]);
                 members.flat_map(|members| members.locals.values()).for_each(|local| local.receiver.offer(source));
             }
-            role if count == 0 => _ = audience.members(role).nodes.remove(&node),
-            role => _ = audience.members(role).nodes.insert(node, count),
+            role => {
+                let members = audience.members(role);
+                members.forget(node);
+                if count > 0 {
+                    members.nodes.insert(node, count);
+                }
+            }
         });
+    }
+
+    /// Notes who another node's members are, until the next [`Self::set`] of that interest.
+    pub(super) fn set_logins(&mut self, node: NodeId, interest: &Interest, logins: BTreeSet<MemberLogin>) {
+        self.change(interest, |audience| drop(audience.members(&interest.role).logins.insert(node, logins)));
+    }
+
+    /// Who this node's members of a group are; `None` unless it has some, and all are users.
+    pub(super) fn own_logins(&self, interest: &Interest) -> Option<BTreeSet<MemberLogin>> {
+        let Role::Member(group) = &interest.role else { return None };
+        let mut words = [interest.vhost.as_str()].into_iter().chain(interest.subject.split('.'));
+        let branch = words.try_fold(&self.root, |branch, word| branch.next.get(word))?;
+        let members = branch.audience.groups.get(group).filter(|members| !members.locals.is_empty())?;
+
+        let login = |Local { caller, .. }: &Local| {
+            Some(MemberLogin { user: caller.principal.user()?.to_owned(), address: caller.address.ip() })
+        };
+        members.locals.values().map(login).collect()
     }
 
     /// Removes all interests of another node.
     pub(super) fn forget(&mut self, node: NodeId) {
         let added = self.root.change_all(&|audience| {
             audience.sources.retain(|(_, at)| *at != node);
-            audience
-                .groups
-                .values_mut()
-                .chain([&mut audience.subscribers])
-                .for_each(|members| _ = members.nodes.remove(&node));
+            audience.groups.values_mut().chain([&mut audience.subscribers]).for_each(|members| members.forget(node));
         });
         self.entries = self.entries.saturating_add_signed(added);
     }

@@ -50,7 +50,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
-    let view = match to_update(client, &seen, &config).await {
+    let view = match Box::pin(to_update(client, &seen, &config)).await {
         Err(StreamError::Refused(StreamRefusal::NoCursor)) if action == "update" => {
             return Err(Failure::new(400, 10149, "consumer does not exist"));
         }

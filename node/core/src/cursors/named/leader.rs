@@ -228,7 +228,7 @@ impl Cursors {
         let open = handle.change(Command::Open { name, token, start, rules: Named(rules) });
         match replaced {
             // Both commands are queued before either commits, so the reader's client has no time to take the name back.
-            Some(which) => join(handle.close(which), open).await.1,
+            Some(which) => Box::pin(join(handle.close(which), open)).await.1,
             None => open.await,
         }
     }
