@@ -6,6 +6,7 @@ mod kinds;
 mod nats;
 mod queues;
 mod redis;
+mod strict;
 mod support;
 mod unsent;
 mod user_id;

@@ -54,6 +54,9 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
+    /// A closed cluster also refuses what lacks only a strict right (ADR 028). Storage level 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_strict: bool,
 }
 
 /// What becomes of a request that no rule allows.
@@ -83,6 +86,11 @@ impl Switches {
     /// Closing leaves `login_required` as it is, so that one command goes all the way back.
     pub fn requires_login(self) -> bool {
         self.login_required || self.authorization == Authorization::Closed
+    }
+
+    /// Whether the cluster is closed, and yet serves what lacks only a strict right.
+    pub fn is_lenient(self) -> bool {
+        self.authorization == Authorization::Closed && !self.is_strict
     }
 }
 

@@ -88,6 +88,17 @@ impl Table {
         }
     }
 
+    /// The destinations that some message with this routing key may go to; without a key, those of any message.
+    pub(crate) fn possible(&self, key: Option<&str>) -> Vec<&Destination> {
+        let mut ends = Vec::new();
+        match (self.kind, key) {
+            (ExchangeKind::Direct, Some(key)) => ends.extend(self.ends_of(key)),
+            (ExchangeKind::Topic, Some(key)) => self.patterns.each(key, |pattern| ends.extend(self.ends_of(pattern))),
+            _ => ends.extend(self.bindings().map(|binding| &binding.destination)),
+        }
+        ends
+    }
+
     fn ends_of(&self, key: &str) -> impl Iterator<Item = &Destination> {
         self.by_key.sets().get(key).into_iter().flatten().map(|binding| &binding.destination)
     }

@@ -50,8 +50,8 @@ impl controller::Command {
             Self::Upgrade(_) => V1,
             // The founders' data folders are at the level already, so they refuse the nodes of older builds.
             Self::Begin(_) => V1,
-            Self::SwitchStreams(_) => V4,
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
+            Self::SwitchStreams(_) => V4,
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),
@@ -77,7 +77,7 @@ impl SecurityChange {
             | Self::RemoveAcl(_)
             | Self::PutGrant(_)
             | Self::RemoveGrant(_) => V4,
-            Self::Disconnect(_) => V5,
+            Self::Disconnect(_) | Self::MakeStrict => V5,
         }
     }
 }

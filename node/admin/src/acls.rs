@@ -71,7 +71,7 @@ pub struct Question {
     kind: Kind,
     /// The name of the resource. The cluster needs none.
     name: Option<String>,
-    /// The virtual host of a queue or an exchange. The default is `/`.
+    /// The virtual host of a queue, of an exchange, or of a stream that is asked for as a topic. The default is `/`.
     vhost: Option<String>,
     /// A routing key of a topic exchange.
     key: Option<String>,

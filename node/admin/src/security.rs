@@ -22,6 +22,10 @@ pub struct SecurityReport {
     /// `open`, `watch` or `closed`: whether what no rule allows is served, served and listed, or refused.
     #[schema(value_type = String)]
     pub authorization: Authorization,
+    /// While it is closed, the cluster refuses a grant without an ACL on the streams of Redis and NATS. Closing at
+    /// storage level 5 sets this.
+    #[serde(default)]
+    pub strict: bool,
     /// The number of users.
     pub users: usize,
     /// The name of the CA that signs the nodes' certificates; null before `flotilla tls init`.
@@ -62,6 +66,7 @@ pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
         tls_required: switches.tls_required,
         login_required: switches.requires_login(),
         authorization: switches.authorization,
+        strict: switches.is_strict,
         users: security.users.len(),
         ca: security.authority.as_ref().map(|ca| ca.name.clone()),
         next_ca: security.next_authority.as_ref().map(|ca| ca.name.clone()),

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use model::controller::security::{ANY, Acl, Authorization, CLUSTER_NAME, Kind, Operation, USER_TYPE};
 use node_admin::{AclEntry, GrantEntry, SecurityReport};
 use node_core::cluster::{Decision, MissingRight};
+use node_core::monitor::Finding;
 use serde::Serialize;
 use serde_json::json;
 
@@ -110,7 +111,7 @@ struct Question {
     /// The operation; queues and exchanges have configure, write and read
     #[arg(value_parser = operations(|one| one != Operation::All))]
     operation: Operation,
-    /// A topic
+    /// A topic, or any other log as the clients of Redis and NATS name it
     #[arg(long)]
     topic: Option<String>,
     /// A consumer group
@@ -119,7 +120,7 @@ struct Question {
     /// The cluster
     #[arg(long)]
     cluster: bool,
-    /// A queue
+    /// A queue, or any other log through AMQP: configure deletes it, write publishes to it, read consumes it
     #[arg(long)]
     queue: Option<String>,
     /// An exchange; the default one is amq.default
@@ -128,7 +129,7 @@ struct Question {
     /// A routing key of that exchange
     #[arg(long, requires = "exchange")]
     key: Option<String>,
-    /// The virtual host of the queue or the exchange
+    /// The virtual host of the queue, the exchange or the stream
     #[arg(long, default_value = "/")]
     vhost: String,
     /// The client's IP address; without it, only the ACLs for every host count
@@ -157,6 +158,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Mode { mode: None, .. } => {
             let mode = mode(address).await?.word();
             print(format, &json!({ "mode": mode }), |_| format!("{mode}\n"))?;
+            warn_if_lenient(address).await;
         }
         Verb::Mode { mode: Some(mode), force } => {
             let before = self::mode(address).await?;
@@ -167,6 +169,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 _ => "no rule is in force",
             };
             say(format, &changed, words)?;
+            warn_if_lenient(address).await;
             if before == Authorization::Open && mode == "closed" {
                 note("nothing was watched before: `flotilla acl missing` lists what is refused from now on");
             }
@@ -207,6 +210,15 @@ async fn mode(address: &str) -> anyhow::Result<Authorization> {
 
 pub async fn is_closed(address: &str) -> anyhow::Result<bool> {
     Ok(mode(address).await? == Authorization::Closed)
+}
+
+/// Follows a command that has succeeded, so a failure to ask is no error.
+pub async fn warn_if_lenient(address: &str) {
+    let Ok(response) = get(address, "/v1/security").await else { return };
+    let is_lenient = |report: SecurityReport| report.authorization == Authorization::Closed && !report.strict;
+    if response.json::<SecurityReport>().is_ok_and(is_lenient) {
+        warn(format!("{}. {}", Finding::LenientRules.what(), Finding::LenientRules.advice()));
+    }
 }
 
 async fn add(address: &str, format: Format, acls: &[AclEntry]) -> anyhow::Result<()> {
@@ -281,6 +293,7 @@ async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Resul
     if !is_closed(address).await? {
         note("the cluster is not closed, so it refuses nothing yet");
     }
+    warn_if_lenient(address).await;
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -290,6 +303,7 @@ async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
     print(format, &missing, |missing| script(missing))?;
 
     response.lacks.iter().for_each(warn);
+    warn_if_lenient(address).await;
     match mode(address).await? {
         Authorization::Open => note("an open cluster does not note what users ask for: run `flotilla acl mode watch`"),
         _ if missing.is_empty() && response.lacks.is_none() => note("the rules allow all that clients have asked for"),

@@ -9,12 +9,15 @@ mod decision_cache;
 mod expressions;
 mod insecure_clients;
 mod login;
+mod logs;
 mod missing_rights;
 mod need;
 pub mod passwords;
 mod permit;
+mod question;
 mod remedy;
 mod rights;
+mod strict;
 mod verdict;
 
 use std::ops::Deref;
@@ -40,10 +43,12 @@ pub use caller::{Caller, Principal};
 pub use expressions::check_expressions;
 pub use insecure_clients::InsecureClientGuard;
 pub use login::{PasswordSource, ScramExchange};
+pub use logs::{beyond_grant, has_topic_keys, on_log, on_topic_of};
 pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
+pub use question::CheckedResource;
 pub use remedy::remedies;
-pub use rights::{GroupName, has_topic_keys, on_topic_of};
+pub use rights::GroupName;
 pub use verdict::AccessDecision;
 
 /// How long a client waits for a starting node to join its cluster; then it tries another node.

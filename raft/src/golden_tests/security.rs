@@ -1,7 +1,7 @@
 //! One of each change of security. Applied in order, they fill every field of the section.
 use model::controller::security::{
     Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Kind, Operation, Password, Presence, SaltedHash,
-    ScramKeys, Secret, Security, SecurityChange, UserChange,
+    ScramKeys, Secret, Security, SecurityChange, Switches, UserChange,
 };
 use model::named::Named;
 
@@ -71,5 +71,14 @@ fn names() {
         for kind in Kind::ALL {
             pin(golden, &format!("kind {}", kind.word()), &Named(*kind));
         }
+    });
+}
+
+#[test]
+fn level_5() {
+    check("5/security", |golden| {
+        pin(golden, "Disconnect", &Named(SecurityChange::Disconnect("ann".to_owned())));
+        pin(golden, "MakeStrict", &Named(SecurityChange::MakeStrict));
+        pin(golden, "switches", &Named(Switches { is_strict: true, ..Switches::default() }));
     });
 }

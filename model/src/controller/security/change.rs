@@ -36,6 +36,7 @@ pub enum SecurityChange {
     RemoveGrant(GrantPlace),
     /// Ends the user's logins, by giving it a new id.
     Disconnect(String),
+    MakeStrict,
 }
 
 /// What is left out stays as it is.
@@ -87,6 +88,7 @@ impl fmt::Display for SecurityChange {
             Self::PutGrant(grant) => write!(f, "set the grant of {grant}"),
             Self::RemoveGrant(place) => write!(f, "remove the grant of {place}"),
             Self::Disconnect(name) => write!(f, "disconnect user '{name}'"),
+            Self::MakeStrict => f.write_str("set authorization.strict=true"),
         }
     }
 }
@@ -119,6 +121,7 @@ impl Security {
             }
             SecurityChange::RequireLogin(is_required) => self.switches.login_required = is_required,
             SecurityChange::Authorize(mode) => self.switches.authorization = mode,
+            SecurityChange::MakeStrict => self.switches.is_strict = true,
             SecurityChange::AddAcl(acl) => self.rules.add_acl(acl)?,
             SecurityChange::RemoveAcl(acl) => self.rules.remove_acl(&acl)?,
             SecurityChange::PutGrant(grant) if !self.users.contains_key(&grant.place.user) => {

@@ -82,7 +82,7 @@ words! {
 pub struct Resource<'a> {
     pub kind: Kind,
     pub name: Cow<'a, str>,
-    /// The virtual host of a queue or an exchange.
+    /// The virtual host of a queue, of an exchange, or of the stream that a topic stands for.
     pub vhost: Option<Cow<'a, str>>,
     /// A routing key of a topic exchange.
     pub key: Option<Cow<'a, str>>,
@@ -126,10 +126,16 @@ impl<'a> Resource<'a> {
     pub fn named(kind: Kind, name: &'a str, vhost: &'a str, key: Option<&'a str>) -> Self {
         match kind {
             Kind::Cluster => Self::CLUSTER,
+            Kind::Topic => Self::topic(name).in_vhost(vhost),
             Kind::Queue => Self::queue(vhost, name),
             Kind::Exchange => Self { key: key.map(Cow::from), ..Self::exchange(vhost, name) },
             _ => Self::new(kind, name),
         }
+    }
+
+    #[must_use]
+    pub fn in_vhost(self, vhost: &'a str) -> Self {
+        Self { vhost: Some(vhost.into()), ..self }
     }
 
     #[must_use]

@@ -73,4 +73,35 @@ impl Vhost {
         }
         Ok(route)
     }
+
+    /// The queues that some message with this routing key may reach; without a key, those of any message. An alternate
+    /// exchange always counts, since the bindings that keep messages from it can be removed.
+    pub fn reach(
+        &self,
+        exchange: &str,
+        key: Option<&str>,
+        by_policy: impl Fn(&Exchange) -> Option<String>,
+    ) -> Vec<&Arc<Queue>> {
+        if exchange.is_empty() {
+            return match key {
+                Some(key) => self.queue(key).into_iter().collect(),
+                None => self.queues.values().collect(),
+            };
+        }
+
+        let mut asked = BTreeSet::new();
+        let mut waiting = vec![exchange.to_owned()];
+        let mut queues = BTreeSet::new();
+        while let Some(name) = waiting.pop() {
+            let Some(exchange) = self.exchange(&name).filter(|_| asked.insert(name.clone())) else { continue };
+            for destination in exchange.bindings.possible(key) {
+                match destination {
+                    Destination::Queue(name) => queues.extend([name.as_str()]),
+                    Destination::Exchange(name) => waiting.push(name.clone()),
+                }
+            }
+            waiting.extend(exchange.spec.alternate.clone().or_else(|| by_policy(exchange)));
+        }
+        queues.into_iter().filter_map(|name| self.queue(name)).collect()
+    }
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use node_core::cluster::{FeatureChange, FeatureReport};
 
+use crate::acl::warn_if_lenient;
 use crate::output::{Format, print, table};
 use crate::{get, post};
 
@@ -50,7 +51,10 @@ pub async fn run(address: &str, verb: Verb, format: Format) -> anyhow::Result<Ex
         Verb::Ls => all,
         Verb::Set { levels, how } => change(address, levels, how).await?,
         Verb::Finalize { how } => {
-            change(address, all.into_iter().map(|feature| (feature.name, feature.max)).collect(), how).await?
+            let highest = all.into_iter().map(|feature| (feature.name, feature.max)).collect();
+            let changed = change(address, highest, how).await?;
+            warn_if_lenient(address).await;
+            changed
         }
     };
     print(format, &now, |now| {

@@ -22,11 +22,17 @@ const DETAILS: [[&str; 3]; 4] = [
 pub async fn page(request: &Request) -> Result<Page> {
     let missing = request.rooms.cluster.missing_rights().await;
     let security = request.rooms.image().security().clone();
-    let (tone, mode, refusals) = match request.rooms.access.switches().authorization {
+    let switches = request.rooms.access.switches();
+    let (tone, mode, refusals) = match switches.authorization {
         Authorization::Open => ("warn", "The cluster is open: no rule is in force.", "Clients without a login"),
         Authorization::Watch => {
             ("warn", "The cluster serves what no rule allows, and lists it here.", "Closing would refuse")
         }
+        Authorization::Closed if switches.is_lenient() => (
+            "warn",
+            "The cluster is closed but not strict: a grant alone opens the streams of Redis and NATS.",
+            "Refused, or served until the cluster is strict",
+        ),
         Authorization::Closed => ("good", "The cluster is closed: it refuses what no rule allows.", "Refused"),
     };
     let body = html! {

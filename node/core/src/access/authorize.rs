@@ -39,7 +39,7 @@ impl std::error::Error for Forbidden {}
 
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a right that the caller lacks is
-    /// listed; in a closed cluster it is refused and logged too.
+    /// listed; in a closed cluster it is refused and logged too, unless the right is strict and the cluster is not.
     ///
     /// # Errors
     /// The first right that the caller lacks.
@@ -54,17 +54,19 @@ impl Access {
     }
 
     fn demand(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> Result<(), Forbidden> {
-        let mode = self.switches().authorization;
-        if mode == Authorization::Open {
+        let switches = self.switches();
+        if switches.authorization == Authorization::Open {
             return Ok(());
         }
 
         let image = self.image();
-        for right in guarded.rights(operation, &image) {
+        let usual = guarded.rights(operation, &image).into_iter().map(|right| (right, false));
+        let strict = guarded.strict_rights(operation, &image).into_iter().map(|right| (right, switches.is_lenient()));
+        for (right, is_served) in usual.chain(strict) {
             let Some(verdict) = self.objection(caller, image.security(), &right) else { continue };
             let right = shortened(&right);
-            self.note_lack(caller, &right);
-            if mode == Authorization::Closed {
+            self.note_lack(caller, &right, is_served);
+            if switches.authorization == Authorization::Closed && !is_served {
                 self.note_refusal(caller, "a right is missing: ", format_args!("{right}; {verdict}"));
                 return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right) });
             }
@@ -101,10 +103,11 @@ impl Access {
     /// Whether a closed cluster would allow it.
     pub(crate) fn has_rights(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
         let image = self.image();
-        guarded
-            .rights(operation, &image)
-            .iter()
-            .all(|right| self.judge_caller(caller, image.security(), right).allows())
+        let mut rights = guarded.rights(operation, &image);
+        if self.switches().is_strict {
+            rights.extend(guarded.strict_rights(operation, &image));
+        }
+        rights.iter().all(|right| self.judge_caller(caller, image.security(), right).allows())
     }
 
     /// As [`Self::has_rights`], for a user that is not the caller.

@@ -38,13 +38,16 @@ impl MissingRights {
 
 impl Access {
     /// Skips a caller without a login, which is listed as an insecure client.
-    pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'static>) {
+    pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'static>, is_served: bool) {
         let Principal::User { name, .. } = &caller.principal else { return };
         let key = (name.clone(), as_one(right.clone()));
         let mut listed = self.0.missing_rights.0.lock();
-        let times = listed.by_user.get(&key).map_or(0, |lack| lack.times) + 1;
+        let known = listed.by_user.get(&key);
+        let times = known.map_or(0, |lack| lack.times) + 1;
+        let is_served = is_served || known.is_some_and(|lack| lack.is_served);
         let address = caller.address.ip().to_canonical();
-        let lack = Lack { user: name.clone(), address, right: key.1.clone(), times, last_ms: self.clock().wall_ms() };
+        let last_ms = self.clock().wall_ms();
+        let lack = Lack { user: name.clone(), address, right: key.1.clone(), times, last_ms, is_served };
         listed.by_user.insert(key, lack);
 
         if listed.by_user.len() > LACKS_MAX {

@@ -45,6 +45,11 @@ actions! {
 pub trait Guarded {
     /// The rights that `operation` on this needs, all of them.
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>>;
+
+    /// The further rights that it needs in a strict cluster. Any other serves a caller without them, and lists them.
+    fn strict_rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        Vec::new()
+    }
 }
 
 /// Leave to do `A` to this `T`. It holds for one request: whatever lasts longer asks again.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
-use model::controller::security::{Kind, Resource, Right};
+use model::controller::security::{Resource, Right};
 use model::controller::topology::{
     Arguments, ExchangeSpec, NewQueue, NewStream, Policy, PutStream, Queue, SUBJECTS_EXCHANGE, TopologyChange,
     is_topic_name, topic_name,
@@ -12,12 +12,13 @@ use model::controller::topology::{
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
 use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
 use model::coordinator::{self, Sync, Who};
-use model::exchange::{Binding, Destination, ExchangeKind};
+use model::exchange::{Binding, Destination};
 use model::limits::NAME_BYTES_MAX;
 use model::named::Named;
 use model::subject::binding_key;
 
-use super::Guarded;
+use super::logs::{beyond_grant, has_topic_keys, on_topic_of};
+use super::{Guarded, strict};
 use crate::base::Pattern;
 
 const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
@@ -58,11 +59,19 @@ impl<T: Guarded> Guarded for &T {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         T::rights(self, operation, image)
     }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        T::strict_rights(self, operation, image)
+    }
 }
 
 impl<T: Guarded> Guarded for Arc<T> {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         T::rights(self, operation, image)
+    }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        T::strict_rights(self, operation, image)
     }
 }
 
@@ -102,6 +111,10 @@ impl Guarded for controller::Command {
             _ => vec![EVERYTHING],
         }
     }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        if let Self::Topology(command) = self { command.strict_rights(operation, image) } else { Vec::new() }
+    }
 }
 
 impl Guarded for coordinator::Command {
@@ -119,7 +132,7 @@ impl Guarded for coordinator::Command {
     }
 }
 
-/// An ACL that denies the queue's topic also refuses the queue. One that allows the topic gives nothing here.
+/// An ACL that denies the queue's topic also refuses the queue. One that allows the topic replaces no grant.
 impl Guarded for Queue {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let on_topic = match operation {
@@ -132,21 +145,10 @@ impl Guarded for Queue {
         rights.extend(on_topic.and_then(|operation| on_topic_of(self, operation, image)));
         rights
     }
-}
 
-/// `None` once the queue is deleted. Writing to a stream of subjects needs an ACL that allows it: every client of NATS
-/// may publish to the exchange that leads there.
-pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
-    let kind =
-        if operation == Write && image.subject_stream(queue).is_some() { Kind::Topic } else { Kind::TopicOfQueue };
-    image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(kind, &topic.name)))
-}
-
-/// Whether topic permissions count for the routing keys of this exchange.
-pub fn has_topic_keys(image: &Image, vhost: &str, exchange: &str) -> bool {
-    let known = image.topology.vhost(vhost).and_then(|vhost| vhost.exchange(exchange));
-    // The controller may know an exchange that this image lacks.
-    known.map_or(!exchange.is_empty(), |known| known.spec.kind == ExchangeKind::Topic)
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        beyond_grant(self, operation, image)
+    }
 }
 
 impl Guarded for TopologyCommand {
@@ -179,6 +181,10 @@ impl Guarded for TopologyCommand {
             PutStream(Named(put)) => putting_stream(image, vhost, put),
             DropOwned { .. } => vec![EVERYTHING],
         }
+    }
+
+    fn strict_rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        strict::of_topology(self, image)
     }
 }
 

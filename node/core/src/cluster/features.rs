@@ -76,7 +76,7 @@ impl Cluster {
     pub async fn begin_storage(self, level: i16) {
         while self.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
-                let first = FirstLevel { level, security: self.first_security() };
+                let first = FirstLevel { level, security: self.first_security(level) };
                 self.control(Permit::node(Command::Begin(Named(first)))).await.map(drop).map_err(NotSet::from)
             } else {
                 let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);

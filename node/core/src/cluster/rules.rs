@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use model::NodeId;
 use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Resource, Right, SecurityChange};
+use model::level::Level;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSecured, SecuritySwitch};
-use crate::access::{AccessDecision, Caller, Guarded, remedies};
+use crate::access::{AccessDecision, Caller, CheckedResource, Guarded, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{InsecureClient, Lack};
@@ -20,7 +21,7 @@ pub struct Decision {
     pub allowed: bool,
     /// The role or the rule that decides, or what is missing.
     pub why: String,
-    /// The command that allows it; null if it is allowed, or if no single rule fits.
+    /// The command that allows it; null if no right is missing, or if no single rule fits.
     pub command: Option<String>,
 }
 
@@ -37,6 +38,9 @@ pub struct MissingRight {
     pub why: String,
     /// An ACL denies it, so the refusal is meant, and does not stand in the way of closing.
     pub denied: bool,
+    /// The closed cluster serves it all the same, until `flotilla acl mode closed` makes the cluster strict.
+    #[serde(default)]
+    pub served: bool,
     /// The command that allows it; null if no single rule fits, or if it would lift a deny or give power over security.
     pub command: Option<String>,
     /// How often the client has asked; null for a client without a login.
@@ -46,21 +50,25 @@ pub struct MissingRight {
 }
 
 impl Cluster {
-    /// What the rules say, whether or not the cluster is closed. As at the doors, a queue also takes the ACLs of its
-    /// topic into account, and a routing key the grant for its exchange.
+    /// What the door of a closed cluster answers, whether or not this one is closed.
     pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         let image = self.image();
-        let vhost = resource.vhost.as_deref().and_then(|vhost| image.topology.vhost(vhost));
-        let rights = match vhost.and_then(|vhost| vhost.queue(&resource.name)) {
-            Some(queue) if resource.kind == Kind::Queue => queue.rights(operation, &image),
-            _ => vec![operation.on(Resource { key: None, ..resource.clone() }), operation.on(resource.clone())],
-        };
+        let question = CheckedResource(resource);
+        let mut rights = question.rights(operation, &image);
+        let usual = rights.len();
+        rights.extend(question.strict_rights(operation, &image));
 
-        let judge = |right| (right, self.access().judge(image.security(), asker, right));
-        let judged =
-            rights.iter().map(judge).find(|(_, verdict)| !verdict.allows()).unwrap_or_else(|| judge(&rights[0]));
-        let (allowed, why) = (judged.1.allows(), judged.1.to_string());
-        Decision { allowed, why, command: remedies(asker.user, &[judged]).pop().flatten() }
+        let judge = |right: &Right<'_>| self.access().judge(image.security(), asker, right);
+        let Some(place) = rights.iter().position(|right| !judge(right).allows()) else {
+            return Decision { allowed: true, why: judge(&rights[0]).to_string(), command: None };
+        };
+        let (right, verdict) = (&rights[place], judge(&rights[place]));
+
+        let is_lenient = self.access().switches().is_lenient() || image.require(Level::V5).is_err();
+        let allowed = is_lenient && place >= usual;
+        let why =
+            if allowed { format!("only until the cluster is strict, since {verdict}") } else { verdict.to_string() };
+        Decision { allowed, why, command: remedies(asker.user, &[(right, verdict)]).pop().flatten() }
     }
 
     /// What closing would refuse, or refuses, on all nodes.
@@ -112,6 +120,7 @@ impl Cluster {
             action: lack.right.to_string(),
             why: verdict.to_string(),
             denied: verdict.is_denial(),
+            served: lack.is_served && self.access().switches().is_lenient(),
             command,
             times: Some(lack.times),
             last_ms: Some(lack.last_ms),
@@ -119,7 +128,8 @@ impl Cluster {
         kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
     }
 
-    /// Unless it is forced, closing fails while it would refuse clients. Returns the nodes that lag.
+    /// Unless it is forced, closing fails while it would refuse clients. At storage level 5 it also makes the cluster
+    /// strict, even one that is closed. Returns the nodes that lag.
     ///
     /// # Errors
     /// As [`Self::set_switch`] for logins; or `WouldForbid`.
@@ -129,21 +139,36 @@ impl Cluster {
         mode: Authorization,
         is_forced: bool,
     ) -> Result<Vec<NodeId>, NotSecured> {
-        if mode == Authorization::Closed && self.access().switches().authorization != mode {
+        if mode != Authorization::Closed {
+            return self.secure_one(caller, SecurityChange::Authorize(mode)).await;
+        }
+        self.may_secure(caller).await?;
+        let switches = self.access().switches();
+        let is_closed = switches.authorization == mode;
+        let can_be_strict = self.require(Level::V5).await.is_ok();
+
+        if !is_closed {
             let strangers = self.would_refuse(caller, SecuritySwitch::Login).await?;
-            if !is_forced && !strangers.is_empty() && !self.access().switches().requires_login() {
+            if !is_forced && !strangers.is_empty() && !switches.requires_login() {
                 return Err(NotSecured::WouldRefuse(strangers));
             }
-
+        }
+        let refuses_more = !is_closed || (can_be_strict && !switches.is_strict);
+        if refuses_more && !is_forced {
             let Gathered { rows, lacks } = self.missing_rights().await;
-            let unmeant =
-                rows.iter().filter(|one| !one.denied).map(|one| format!("{} may not {}", one.user, one.action));
-            let causes: Vec<String> = unmeant.chain(lacks).collect();
-            if !is_forced && !causes.is_empty() {
+            let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
+            let causes: Vec<String> =
+                unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
+            if !causes.is_empty() {
                 return Err(NotSecured::WouldForbid(causes));
             }
         }
-        self.secure_one(caller, SecurityChange::Authorize(mode)).await
+
+        let mut changes = vec![SecurityChange::Authorize(mode)];
+        if can_be_strict {
+            changes.push(SecurityChange::MakeStrict);
+        }
+        self.secure_all(caller, changes).await
     }
 
     /// Gives a new administrator, or the creator of a virtual host, every right in it. What led to the grant has
@@ -157,7 +182,7 @@ impl Cluster {
     }
 
     /// What a founder adds to a new cluster: with `secure`, a CA and closed doors.
-    pub(super) fn first_security(&self) -> Vec<SecurityChange> {
+    pub(super) fn first_security(&self, level: i16) -> Vec<SecurityChange> {
         if !self.access().settings().is_secure {
             return Vec::new();
         }
@@ -166,6 +191,9 @@ impl Cluster {
             SecurityChange::RequireLogin(true),
             SecurityChange::Authorize(Authorization::Closed),
         ];
+        if Level::V5.require(level).is_ok() {
+            changes.push(SecurityChange::MakeStrict);
+        }
         // Without a CA the node is not ready, and says what to do.
         changes.extend(self.access().new_authority().ok().map(SecurityChange::FirstAuthority));
         changes
@@ -192,7 +220,12 @@ fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>
 fn summed(mut lacks: Vec<Lack>) -> Vec<Lack> {
     lacks.sort_by(|one, other| (&one.user, &one.right, other.last_ms).cmp(&(&other.user, &other.right, one.last_ms)));
     let same = lacks.chunk_by(|one, next| one.user == next.user && one.right == next.right);
-    same.map(|same| Lack { times: same.iter().map(|lack| lack.times).sum(), ..same[0].clone() }).collect()
+    let sum = |same: &[Lack]| Lack {
+        times: same.iter().map(|lack| lack.times).sum(),
+        is_served: same.iter().any(|lack| lack.is_served),
+        ..same[0].clone()
+    };
+    same.map(sum).collect()
 }
 
 fn without_login(client: &InsecureClient) -> MissingRight {
@@ -202,6 +235,7 @@ fn without_login(client: &InsecureClient) -> MissingRight {
         action: format!("use the {} port", client.door),
         why: "a closed cluster needs a login: give the client a user".to_owned(),
         denied: false,
+        served: false,
         command: None,
         times: None,
         last_ms: None,

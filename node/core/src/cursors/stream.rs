@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use model::controller::security::{Operation, Resource, Right};
-use model::controller::topology::{LogKind, Queue};
+use model::controller::topology::Queue;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
 
-use crate::access::{Guarded, Permit, on_topic_of};
+use crate::access::{Guarded, Permit, on_log};
 
 /// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
 #[derive(Clone, Debug)]
@@ -57,14 +57,7 @@ impl StreamHandle {
 
 impl Guarded for StreamHandle {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        match image.topic_by_id(self.0.topic) {
-            Some(topic) if self.0.kind() != LogKind::RedisStream => topic.rights(operation, image),
-            // The topic's name may be derived from the key. A deny on that name counts too.
-            _ => [operation.on(Resource::topic(self.name()))]
-                .into_iter()
-                .chain(on_topic_of(&self.0, operation, image))
-                .collect(),
-        }
+        on_log(&self.0, operation, image)
     }
 }
 

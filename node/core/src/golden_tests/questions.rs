@@ -232,18 +232,26 @@ fn client() -> ClientReport {
     ClientReport { connection: connection(), protocol: "amqp".to_owned(), traffic: Some(traffic) }
 }
 
+fn lack() -> Lack {
+    let right = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
+    Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), right, times: 2, last_ms: 3, is_served: false }
+}
+
+#[test]
+fn served_lacks() {
+    check("18/served-lacks", |golden| pin(golden, "Lack", &Report(Lack { is_served: true, ..lack() })));
+}
+
 fn security() -> NodeSecurity {
     let (address, door, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
     let visitors = vec![InsecureClient { address, door, name, lacks_tls: true, lacks_login: true }];
-    let right = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
-    let lacks = vec![Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), right, times: 2, last_ms: 3 }];
     NodeSecurity {
         is_peer_port_locked: true,
         is_peer_port_public: false,
         has_certificate: true,
         certificate_fault: None,
         visitors,
-        lacks,
+        lacks: vec![lack()],
         has_forgotten_lacks: true,
     }
 }

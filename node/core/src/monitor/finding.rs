@@ -64,6 +64,8 @@ pub enum Finding {
     OneReplica { topics: Vec<String> },
     /// A bound stops the work of a queue or of a named cursor.
     BoundReached { reached: ReachedBound },
+    /// The cluster is closed and not strict, so it serves some requests that no ACL allows.
+    LenientRules,
     /// A node is drained.
     Drained { node: u32 },
     /// A node is decommissioned, and not removed.
@@ -79,7 +81,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 19] = [
+pub(super) const MEASURED: [FindingKind; 20] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -99,6 +101,7 @@ pub(super) const MEASURED: [FindingKind; 19] = [
     warning("two_replicas"),
     warning("one_replica"),
     warning("bound_reached"),
+    warning("lenient_rules"),
 ];
 
 const fn problem(name: &'static str) -> FindingKind {
@@ -131,6 +134,7 @@ impl Finding {
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
             Self::BoundReached { .. } => warning("bound_reached"),
+            Self::LenientRules => warning("lenient_rules"),
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
         }
@@ -195,6 +199,9 @@ impl Finding {
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
             Self::BoundReached { reached } => bounds::what(reached),
+            Self::LenientRules => {
+                "the cluster is closed but not strict: a grant alone opens the streams of Redis and NATS".to_owned()
+            }
             Self::Drained { node } => format!("node {node} is drained"),
             Self::Leaving { node } => format!("node {node} is decommissioned, and not removed yet"),
         }
@@ -228,6 +235,10 @@ impl Finding {
                 "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
             }
             Self::BoundReached { reached } => bounds::advice(reached),
+            Self::LenientRules => {
+                "Once the upgrade is final, allow what `flotilla acl missing` lists, and run \
+                 `flotilla acl mode closed` again."
+            }
             Self::Drained { node } => return format!("`flotilla node undrain {node}` lets it lead again."),
             Self::Leaving { node } => {
                 return format!("Once its operation has ended, stop it and run `flotilla node rm {node}`.");

@@ -113,6 +113,9 @@ impl Monitor {
         self.judge_nodes(nodes, &mut findings);
         self.judge_clocks(&mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
+        if self.cluster.access().switches().is_lenient() {
+            findings.push(Finding::LenientRules);
+        }
         findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
         findings
     }

@@ -32,6 +32,9 @@ pub struct Lack {
     pub right: Right<'static>,
     pub times: u64,
     pub last_ms: i64,
+    /// The closed cluster has served a request without the right, since it is not strict.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_served: bool,
 }
 
 /// Clients that are connected, or lately were, without TLS or without a user of the cluster.

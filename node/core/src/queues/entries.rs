@@ -164,13 +164,10 @@ impl EntryReport {
 }
 
 impl Queues {
-    /// Whether some door lets the caller read the stream: by a grant on the queue, or by an ACL on its name or topic.
-    fn may_read_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> bool {
+    /// Whether an ACL on the stream's name or on its topic lets the caller read it.
+    fn may_read_by_acl(&self, caller: &Caller, stream: &StreamHandle) -> bool {
         let may_read = |guarded: &dyn Guarded| self.access().has_rights(caller, Operation::Read, guarded);
-        let image = self.image();
-        may_read(queue)
-            || may_read(&StreamHandle::of_queue(queue.clone()))
-            || image.topic_by_id(queue.topic).is_some_and(|topic| may_read(topic))
+        may_read(stream) || self.image().topic_by_id(stream.queue().topic).is_some_and(|topic| may_read(topic))
     }
 
     /// A permit to read the entries.
@@ -183,8 +180,11 @@ impl Queues {
         queue: &Arc<Queue>,
     ) -> Result<Permit<Read, StreamHandle>, Forbidden> {
         let stream = StreamHandle::of_queue(queue.clone());
-        if self.may_read_stream(caller, queue) {
+        if self.may_read_by_acl(caller, &stream) {
             return Ok(Permit::node(stream));
+        }
+        if self.access().has_rights(caller, Operation::Read, queue) {
+            return self.access().authorize(caller, Read, queue.clone()).map(StreamHandle::permit_of);
         }
         self.access().authorize(caller, Read, stream)
     }
@@ -192,7 +192,7 @@ impl Queues {
     /// Like [`Self::authorize_stream`] for what a page shows unasked: a refusal is neither listed nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::of_queue(queue.clone());
-        if self.may_read_stream(caller, queue) {
+        if self.may_read_by_acl(caller, &stream) || self.access().has_rights(caller, Operation::Read, queue) {
             return Some(Permit::node(stream));
         }
         self.access().authorize_quietly(caller, Read, stream)

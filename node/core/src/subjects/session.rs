@@ -20,7 +20,7 @@ use wire::nats::{self, Message};
 use super::route::{Envelope, Route};
 use super::table::Local;
 use super::{Receiver, RouteResult, Subjects};
-use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, on_topic_of};
+use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, beyond_grant, on_topic_of};
 use crate::base::message::{Content, tabulate};
 use crate::cursors::{self, PublishOptions, StreamHandle};
 use crate::peer::subjects::{Interest, Role};
@@ -107,6 +107,10 @@ pub struct PublishTargets {
 impl Guarded for Receivers<'_> {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         self.0.iter().filter_map(|queue| on_topic_of(queue, operation, image)).collect()
+    }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.0.iter().flat_map(|queue| beyond_grant(queue, operation, image)).collect()
     }
 }
 

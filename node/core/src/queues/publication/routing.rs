@@ -12,7 +12,7 @@ use model::exchange::Routed;
 use model::planted::{self, Bug};
 
 use super::{InvalidMessage, Publication, delay};
-use crate::access::{Guarded, Permit, Write, has_topic_keys, on_topic_of};
+use crate::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
 use crate::base::message::{Content, key_text};
 use crate::base::trace::{Traced, TracedOperation};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
@@ -193,6 +193,10 @@ impl Guarded for Routing {
         }
         rights.extend(self.queues().filter_map(|queue| on_topic_of(queue, operation, image)));
         rights
+    }
+
+    fn strict_rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.queues().flat_map(|queue| beyond_grant(queue, operation, image)).collect()
     }
 }
 

@@ -1,0 +1,46 @@
+//! The ACLs that a log needs, by its kind and by the door that it is reached through.
+//! Invariant: a stream of Redis or NATS needs the same ACLs through AMQP as at its own door.
+use model::controller::Image;
+use model::controller::security::Operation::{self, Configure, Delete, Write};
+use model::controller::security::{Kind, Resource, Right};
+use model::controller::topology::{LogKind, Queue};
+use model::exchange::ExchangeKind;
+
+/// What the doors of Redis and NATS ask for.
+pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    match image.topic_by_id(queue.topic) {
+        Some(topic) if queue.kind() != LogKind::RedisStream => vec![operation.on(Resource::topic(&topic.name))],
+        // The topic's name may be derived from the key. A deny on that name counts too.
+        _ => [operation.on(Resource::topic(&queue.name))]
+            .into_iter()
+            .chain(on_topic_of(queue, operation, image))
+            .collect(),
+    }
+}
+
+/// `None` once the queue is deleted. Writing to a stream of subjects needs an ACL that allows it: every client of NATS
+/// may publish to the exchange that leads there.
+pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
+    let kind =
+        if operation == Write && image.subject_stream(queue).is_some() { Kind::Topic } else { Kind::TopicOfQueue };
+    image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(kind, &topic.name)))
+}
+
+/// The strict rights of a log that is reached as a queue.
+pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    match queue.kind() {
+        LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => Vec::new(),
+        // `on_topic_of` asks for this right in every closed cluster.
+        LogKind::JetStream | LogKind::Bucket if operation == Write => Vec::new(),
+        LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket => {
+            on_log(queue, if operation == Configure { Delete } else { operation }, image)
+        }
+    }
+}
+
+/// Whether topic permissions count for the routing keys of this exchange.
+pub fn has_topic_keys(image: &Image, vhost: &str, exchange: &str) -> bool {
+    let known = image.topology.vhost(vhost).and_then(|vhost| vhost.exchange(exchange));
+    // The controller may know an exchange that this image lacks.
+    known.map_or(!exchange.is_empty(), |known| known.spec.kind == ExchangeKind::Topic)
+}

@@ -1,0 +1,141 @@
+//! What a closed cluster asks for beyond a grant, and how a cluster that was closed at level 4 gets there. Bob has
+//! every grant in `/`, and no ACL.
+use model::controller::security::Operation::{self, AlterConfigs, Write};
+use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, Resource, SecurityChange, USER_TYPE};
+use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec};
+use model::exchange::{Binding, Destination};
+use node::access::{Caller, Principal, Read};
+use node::cluster::{FeatureChange, NotSecured};
+use node::monitor::Finding;
+use node::queues::TopologyFailure;
+use node::seams::formats::Formats;
+use serde_json::{Value, json};
+
+use crate::kafka::login::{add_user, secure};
+use crate::support::node::{Node, start_with_doors, until};
+
+const BOB: Asker<'static> = Asker { user: "bob", address: None };
+/// A key of Redis that cannot be the name of its topic.
+const KEY: &str = "ledger:eu";
+
+/// A closed node with the Redis stream [`KEY`].
+async fn closed(formats: Formats) -> Node {
+    let node = start_with_doors(formats).await;
+    add_user(&node, "bob", None).await;
+    secure(&node, SecurityChange::PutGrant(Grant::of_everything("bob", "/"))).await;
+    node.rooms().queues.create_stream(&Caller::owner(), KEY).await.unwrap();
+    close(&node).await.unwrap();
+    node
+}
+
+async fn close(node: &Node) -> Result<(), NotSecured> {
+    node.rooms().cluster.set_authorization(&Caller::owner(), Authorization::Closed, false).await.map(drop)
+}
+
+fn bob(node: &Node) -> Caller {
+    let id = node.rooms().image().security().users["bob"].id;
+    Caller::owner().as_principal(Principal::User { name: "bob".to_owned(), id })
+}
+
+fn acl(operation: Operation, kind: Kind, name: &str) -> Acl {
+    let principal = format!("{USER_TYPE}bob");
+    Acl { kind, is_prefix: false, name: name.to_owned(), principal, host: ANY.to_owned(), operation, is_deny: false }
+}
+
+/// Whether Bob may consume [`KEY`] through AMQP. `acl check` and the findings must agree.
+async fn is_lenient(node: &Node) -> bool {
+    let rooms = node.rooms();
+    let is_served = rooms.queues.queue_for(&bob(node), Read, "/", KEY).is_ok();
+    assert_eq!(rooms.cluster.decide(BOB, Operation::Read, Resource::queue("/", KEY)).allowed, is_served);
+    assert_eq!(rooms.monitor.health().await.contains(&Finding::LenientRules), is_served);
+    is_served
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_alone_is_served_and_listed_until_the_finalized_cluster_is_closed_again() {
+    let owner = Caller::owner();
+    let node = closed(Formats::PREVIOUS).await;
+    assert!(is_lenient(&node).await);
+    close(&node).await.unwrap();
+    assert!(node.rooms().cluster.secure_one(&owner, SecurityChange::MakeStrict).await.is_err());
+
+    let node = node.restart(|_| {}).await;
+    let cluster = &node.rooms().cluster;
+    let finalize = || FeatureChange { set: [("storage.version".to_owned(), 5)].into(), dry_run: false };
+    until("level 5", || async { cluster.change_features(&owner, finalize()).await.ok() }).await;
+    assert!(is_lenient(&node).await);
+
+    // A refusal of a cluster that is closed does not stand in the way.
+    assert!(node.rooms().access.authorize(&bob(&node), Read, Resource::topic("salaries")).is_err());
+    let Err(NotSecured::WouldForbid(causes)) = close(&node).await else { panic!("the cluster has shut Bob out") };
+    assert_eq!(causes, ["bob may not read topic 'ledger:eu'"]);
+
+    let reading = acl(Operation::Read, Kind::Topic, KEY);
+    secure(&node, SecurityChange::AddAcl(reading.clone())).await;
+    close(&node).await.unwrap();
+    assert!(node.rooms().queues.queue_for(&bob(&node), Read, "/", KEY).is_ok());
+    secure(&node, SecurityChange::RemoveAcl(reading)).await;
+    assert!(!is_lenient(&node).await);
+}
+
+#[track_caller]
+fn is_served<T>(outcome: Result<T, TopologyFailure>) -> bool {
+    match outcome {
+        Ok(_) => true,
+        Err(TopologyFailure::Forbidden(_)) => false,
+        Err(other) => panic!("{other}"),
+    }
+}
+
+fn binding(source: &str, destination: Destination) -> Binding {
+    Binding { source: source.to_owned(), destination, key: "sums".to_owned(), arguments: Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches() {
+    let node = closed(Formats::OURS).await;
+    let queues = &node.rooms().queues;
+    let owner = Caller::owner();
+    let bob = bob(&node);
+    for name in ["books", "empty"] {
+        queues.declare_exchange(&owner, "/", name, ExchangeSpec::default()).await.unwrap();
+    }
+    queues.bind(&owner, "/", binding("books", Destination::Queue(KEY.to_owned()))).await.unwrap();
+
+    let declares = async |exchange: &str, key: Option<&str>| {
+        let arguments = Arguments {
+            dead_letter_exchange: Some(exchange.to_owned()),
+            dead_letter_routing_key: key.map(str::to_owned),
+            ..Arguments::default()
+        };
+        let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
+        is_served(queues.declare_queue(&bob, "/", &format!("to {exchange} {key:?}"), spec).await)
+    };
+    let sets = async |definition: Value| {
+        let wanted = json!({"name": "policy", "pattern": "^ledger", "definition": definition});
+        is_served(queues.set_policy(&bob, serde_json::from_value(wanted).unwrap()).await)
+    };
+    assert!(declares("books", Some("other")).await && declares("empty", None).await);
+
+    for may_write in [false, true] {
+        let spilling = ExchangeSpec { alternate: Some("books".to_owned()), ..ExchangeSpec::default() };
+        let forwarding = binding("empty", Destination::Exchange("books".to_owned()));
+        let served = [
+            declares("books", Some("sums")).await,
+            declares("books", None).await,
+            declares("", Some(KEY)).await,
+            declares("", None).await,
+            is_served(queues.declare_exchange(&bob, "/", "spilling", spilling).await),
+            is_served(queues.bind(&bob, "/", forwarding).await),
+            is_served(queues.bind(&bob, "/", binding("empty", Destination::Queue(KEY.to_owned()))).await),
+            sets(json!({"dead-letter-exchange": "books", "dead-letter-routing-key": "sums"})).await,
+            sets(json!({"alternate-exchange": "books"})).await,
+        ];
+        assert_eq!(served, [may_write; 9]);
+        secure(&node, SecurityChange::AddAcl(acl(Write, Kind::Topic, KEY))).await;
+    }
+
+    assert!(!sets(json!({"max-length-bytes": 1_000})).await);
+    secure(&node, SecurityChange::AddAcl(acl(AlterConfigs, Kind::Topic, KEY))).await;
+    assert!(sets(json!({"max-length-bytes": 1_000})).await);
+}
