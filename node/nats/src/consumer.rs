@@ -281,6 +281,13 @@ impl Config {
         objection.map_or(Ok(()), |(_, what)| Err(Failure::new(500, 10012, format!("{what} can not be updated"))))
     }
 
+    /// Whether this update lets the `known` durable consumer end sooner. One without its durable name is ephemeral, so
+    /// a second update could shorten its time freely.
+    pub fn hastens_end_of(&self, known: &Self) -> bool {
+        let lifetime = |config: &Self| json::ms(config.inactive_threshold).unwrap_or(i64::MAX);
+        !known.durable_name.is_empty() && (self.durable_name.is_empty() || lifetime(self) < lifetime(known))
+    }
+
     /// The patterns of which a message must match one; none if all messages do.
     pub fn filter(&self) -> Vec<String> {
         let single = Some(&self.filter_subject).filter(|pattern| !pattern.is_empty());

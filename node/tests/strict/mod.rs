@@ -1,6 +1,7 @@
 //! What a closed cluster asks for beyond a grant, and how a cluster that was closed at level 4 gets there. Bob has
 //! every grant in `/`, and no ACL.
-use model::controller::security::Operation::{self, AlterConfigs, Write};
+use harness::nats::{Message, Nats};
+use model::controller::security::Operation::{self, AlterConfigs, Delete, Write};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, Resource, SecurityChange, USER_TYPE};
 use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec};
 use model::exchange::{Binding, Destination};
@@ -138,4 +139,42 @@ async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches()
     assert!(!sets(json!({"max-length-bytes": 1_000})).await);
     secure(&node, SecurityChange::AddAcl(acl(AlterConfigs, Kind::Topic, KEY))).await;
     assert!(sets(json!({"max-length-bytes": 1_000})).await);
+}
+
+fn nats_of_bob(node: &Node, vhost: &str) -> Nats {
+    let client = Nats::plain(node.running.nats_address().unwrap()).unwrap();
+    client.connect(json!({"user": format!("{vhost}:bob"), "pass": "pencil"})).unwrap()
+}
+
+/// Whether a request of JetStream succeeds. It may fail only for a right.
+#[track_caller]
+fn is_answered(client: &mut Nats, subject: &str, body: &Value) -> bool {
+    let answer = client.request(Message::new(&format!("$JS.API.{subject}"), &body.to_string())).unwrap().json();
+    assert!(answer["error"].is_null() || answer["error"]["code"] == 403, "{subject}: {answer}");
+    answer["error"].is_null()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete_it() {
+    for (formats, is_lenient) in [(Formats::PREVIOUS, true), (Formats::OURS, false)] {
+        let node = closed(formats).await;
+        secure(&node, SecurityChange::AddAcl(acl(Operation::All, Kind::Topic, "orders"))).await;
+        secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Group, ANY))).await;
+        let mut client = nats_of_bob(&node, "/");
+        client.ask("STREAM.CREATE.orders", &json!({"subjects": ["orders"]}));
+        let mut puts = |name: &str, durable_name: &str, hours: i64| {
+            let config = json!({"durable_name": durable_name, "inactive_threshold": hours * 3_600_000_000_000});
+            is_answered(&mut client, &format!("CONSUMER.CREATE.orders.{name}"), &json!({"config": config}))
+        };
+
+        assert!(puts("billing", "billing", 2) && puts("billing", "billing", 3) && puts("audit", "audit", 0));
+        assert_eq!(puts("audit", "audit", 9), is_lenient);
+        assert_eq!(puts("billing", "billing", 1), is_lenient);
+        assert_eq!(puts("billing", "", 3), is_lenient);
+        let missing = node.rooms().cluster.missing_rights().await.rows;
+        assert!(missing.iter().any(|one| one.action == "delete group 'audit'" && one.served == is_lenient));
+
+        secure(&node, SecurityChange::AddAcl(acl(Delete, Kind::Group, "audit"))).await;
+        assert!(puts("audit", "audit", 1));
+    }
 }

@@ -52,6 +52,19 @@ pub trait Guarded {
     }
 }
 
+/// Makes all the rights of `T` strict.
+pub struct Strictly<T>(pub T);
+
+impl<T: Guarded> Guarded for Strictly<T> {
+    fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        Vec::new()
+    }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        [self.0.rights(operation, image), self.0.strict_rights(operation, image)].concat()
+    }
+}
+
 /// Leave to do `A` to this `T`. It holds for one request: whatever lasts longer asks again.
 #[derive(Clone, Debug)]
 pub struct Permit<A, T> {

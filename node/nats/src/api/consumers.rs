@@ -2,7 +2,7 @@
 use model::controller::security::Operation;
 use model::stream::{Delivered, Ephemeral, Leases, NamedCursorView, Rules, StreamRefusal};
 use model::subject;
-use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
+use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
 use node_core::cursors::{CursorStart, NamedCursor, RangeBound, ReadRange, StreamError};
 use node_core::subjects::SubjectError;
 use serde::Deserialize;
@@ -74,6 +74,9 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         return Err(Failure::new(400, 10148, "consumer already exists"));
     }
     config.check_update(&known.config)?;
+    if config.hastens_end_of(&known.config) {
+        client.session.access().authorize(&client.session.caller, Delete, Strictly(NamedCursor::clone(&cursor)))?;
+    }
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let rules = rules(client, &cursor, &known.with(config), view.rules)?;
     client.cursors().replace_rules(&cursor, view.generation, rules).await?;
