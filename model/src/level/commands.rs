@@ -77,7 +77,7 @@ impl SecurityChange {
             | Self::RemoveAcl(_)
             | Self::PutGrant(_)
             | Self::RemoveGrant(_) => V4,
-            Self::Disconnect(_) | Self::MakeStrict => V5,
+            Self::Disconnect(_) | Self::MakeStrict | Self::AddStreamsAcl(_) => V5,
         }
     }
 }

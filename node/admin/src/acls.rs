@@ -24,7 +24,7 @@ pub struct AclEntry {
     /// Such as `read`, `write`, `create`, `delete`, `alter`, `describe`, `describe-configs`, `alter-configs` or `all`.
     #[schema(value_type = String)]
     pub operation: Operation,
-    /// `topic`, `group` or `cluster`. Kafka's other types are kept too.
+    /// `topic`, `group`, `cluster`, or `vhost` for the streams of a virtual host. Kafka's other types are kept too.
     #[schema(value_type = String)]
     pub kind: Kind,
     /// The name of the resource, or `*` for every one. That of the cluster is `kafka-cluster`.
@@ -97,7 +97,10 @@ pub async fn add(
     Extension(caller): Extension<Caller>,
     InBody(acls): InBody<Vec<AclEntry>>,
 ) -> Result<Json<Changed>, Problem> {
-    let changes = acls.into_iter().map(|acl| SecurityChange::AddAcl(acl.into())).collect();
+    let adding = |acl: Acl| {
+        if acl.kind == Kind::Vhost { SecurityChange::AddStreamsAcl(acl) } else { SecurityChange::AddAcl(acl) }
+    };
+    let changes = acls.into_iter().map(Acl::from).map(adding).collect();
     Ok(Json(Changed { lagging: rooms.cluster.secure_all(&caller, changes).await? }))
 }
 

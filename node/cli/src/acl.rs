@@ -35,11 +35,12 @@ enum Verb {
         /// Only the rules that count for this user
         name: Option<String>,
     },
-    /// Allow a user operations on topics, groups or the cluster
+    /// Allow a user operations on topics, groups, the streams of a virtual host, or the cluster
     #[command(after_help = "Examples:
   flotilla acl allow shop write --topic orders
   flotilla acl allow billing read --topic orders --group billing
-  flotilla acl allow team create,read,write --topic team. --prefix")]
+  flotilla acl allow team create,read,write --topic team. --prefix
+  flotilla acl allow shop all --streams-of shop")]
     Allow(Rule),
     /// Refuse a user operations, whatever else allows them; on a queue's topic this refuses the queue too
     #[command(after_help = "Examples:\n  flotilla acl deny '*' read --topic salaries")]
@@ -79,7 +80,7 @@ enum Verb {
 
 /// An ACL for each operation and each resource.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("resources").args(["topic", "group", "cluster"]).required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("resources").args(["topic", "group", "streams_of", "cluster"]).required(true).multiple(true))]
 struct Rule {
     /// User name, or * for every user
     name: String,
@@ -92,6 +93,9 @@ struct Rule {
     /// A consumer group, or * for every group
     #[arg(long)]
     group: Vec<String>,
+    /// Every stream, bucket and Redis key of this virtual host, with its consumers; also those that are created later
+    #[arg(long, value_name = "VHOST", conflicts_with = "prefix")]
+    streams_of: Vec<String>,
     /// The cluster; whoever may alter it may also change users and rules
     #[arg(long)]
     cluster: bool,
@@ -182,8 +186,10 @@ impl Rule {
     fn acls(&self, deny: bool) -> Vec<AclEntry> {
         let topics = self.topic.iter().map(|name| (Kind::Topic, name.as_str()));
         let groups = self.group.iter().map(|name| (Kind::Group, name.as_str()));
+        let vhosts = self.streams_of.iter().map(|name| (Kind::Vhost, name.as_str()));
+        let cluster = self.cluster.then_some((Kind::Cluster, CLUSTER_NAME));
         let mut acls = Vec::new();
-        for (kind, name) in topics.chain(groups).chain(self.cluster.then_some((Kind::Cluster, CLUSTER_NAME))) {
+        for (kind, name) in topics.chain(groups).chain(vhosts).chain(cluster) {
             acls.extend(self.operations.iter().map(|operation| AclEntry {
                 // A name has no colon, so Kafka's way to write it is taken too.
                 principal: format!("{USER_TYPE}{}", self.name.trim_start_matches(USER_TYPE)),
@@ -247,8 +253,8 @@ async fn ls(address: &str, format: Format, user: Option<&str>) -> anyhow::Result
     let acl = |acl: &AclEntry| {
         let permission = if acl.deny { "deny" } else { "allow" };
         let pattern = if acl.prefix { "prefix" } else { "literal" };
-        [&acl.principal, permission, acl.operation.word(), acl.kind.word(), &acl.name, pattern, &acl.host]
-            .map(str::to_owned)
+        let kind = if acl.kind == Kind::Vhost { "streams-of" } else { acl.kind.word() };
+        [&acl.principal, permission, acl.operation.word(), kind, &acl.name, pattern, &acl.host].map(str::to_owned)
     };
     let grant = |GrantEntry { user, vhost, exchange, configure, write, read }: &GrantEntry| {
         let shown =

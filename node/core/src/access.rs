@@ -43,7 +43,7 @@ pub use caller::{Caller, Principal};
 pub use expressions::check_expressions;
 pub use insecure_clients::InsecureClientGuard;
 pub use login::{PasswordSource, ScramExchange};
-pub use logs::{beyond_grant, has_topic_keys, on_log, on_topic_of};
+pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, placed};
 pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
 pub use question::CheckedResource;

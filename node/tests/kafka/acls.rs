@@ -1,5 +1,5 @@
 //! The three ACL APIs in every version, and what their filters find.
-use model::controller::security::{Authorization, Role, SecurityChange};
+use model::controller::security::{Acl, Authorization, Kind, Operation, Role, SecurityChange};
 use wire::kafka::messages::create_acls::AclCreation;
 use wire::kafka::messages::delete_acls::DeleteAclsFilter;
 use wire::kafka::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -85,6 +85,17 @@ async fn acls_are_created_found_and_deleted_in_every_version() {
     assert_eq!(node.client().await.describe_acls(1, None, ANY).await, Err(ErrorCode::SecurityDisabled.code()));
     let mut ann = client_of(&node, "ann", Some(Role::Admin)).await;
     let invalid = ErrorCode::InvalidRequest.code();
+    // No filter finds this one.
+    let of_streams = Acl {
+        kind: Kind::Vhost,
+        is_prefix: false,
+        name: "orders".to_owned(),
+        principal: "User:bob".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        is_deny: false,
+    };
+    secure(&node, SecurityChange::AddStreamsAcl(of_streams)).await;
 
     for version in 1..=3 {
         let good =

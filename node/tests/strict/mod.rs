@@ -178,3 +178,35 @@ async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete
         assert!(puts("audit", "audit", 1));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
+    let node = closed(Formats::OURS).await;
+    let rooms = node.rooms();
+    let streams_of = |vhost| acl(Operation::All, Kind::Vhost, vhost);
+    secure(&node, SecurityChange::AddStreamsAcl(streams_of("shop"))).await;
+    let may_read = |resource| rooms.cluster.decide(BOB, Operation::Read, resource).allowed;
+
+    for (vhost, is_given) in [("shop", true), ("shop-eu", false)] {
+        rooms.queues.add_vhost(&Caller::owner(), vhost).await.unwrap();
+        secure(&node, SecurityChange::PutGrant(Grant::of_everything("bob", vhost))).await;
+        let mut client = nats_of_bob(&node, vhost);
+        let stream = json!({"subjects": ["orders"]});
+        let consumer = json!({"config": {"durable_name": "billing"}});
+        assert_eq!(is_answered(&mut client, "STREAM.CREATE.orders", &stream), is_given);
+        assert_eq!(is_answered(&mut client, "CONSUMER.CREATE.orders.billing", &consumer), is_given);
+        assert_eq!(may_read(Resource::topic("orders").in_vhost(vhost)), is_given);
+    }
+    assert!(may_read(Resource::queue("shop", "orders")));
+    assert!(!may_read(Resource::group("billing")) && !may_read(Resource::topic(KEY)));
+
+    rooms.queues.declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await.unwrap();
+    secure(&node, SecurityChange::AddStreamsAcl(streams_of("/"))).await;
+    rooms.queues.create_stream(&bob(&node), "later").await.unwrap();
+    assert!(may_read(Resource::topic(KEY)) && may_read(Resource::topic("later")));
+    assert!(!may_read(Resource::topic("jobs")) && !may_read(Resource::topic("absent")));
+
+    secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Topic, ANY))).await;
+    secure(&node, SecurityChange::AddStreamsAcl(Acl { is_deny: true, ..streams_of("shop") })).await;
+    assert!(!may_read(Resource::queue("shop", "orders")));
+}

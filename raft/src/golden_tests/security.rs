@@ -79,6 +79,16 @@ fn level_5() {
     check("5/security", |golden| {
         pin(golden, "Disconnect", &Named(SecurityChange::Disconnect("ann".to_owned())));
         pin(golden, "MakeStrict", &Named(SecurityChange::MakeStrict));
+        let acl = Acl {
+            kind: Kind::Vhost,
+            is_prefix: false,
+            name: "shop".to_owned(),
+            principal: "User:ann".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            is_deny: false,
+        };
+        pin(golden, "AddStreamsAcl", &Named(SecurityChange::AddStreamsAcl(acl)));
         pin(golden, "switches", &Named(Switches { is_strict: true, ..Switches::default() }));
     });
 }

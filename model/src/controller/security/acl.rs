@@ -131,7 +131,10 @@ pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<
     let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
     // A prefix stands for names that no other ACL spells out.
     let names = writing.map(|acl| if acl.is_prefix { format!("{}\0", acl.name) } else { acl.name.clone() });
-    names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name)).find(|acl| !acl.is_deny)
+    let of_topics = names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name));
+    let vhosts = acls.iter().filter(|acl| acl.kind == Kind::Vhost);
+    let of_streams = vhosts.filter_map(|acl| deciding(acls, asker, Operation::Write, Kind::Vhost, &acl.name));
+    of_topics.chain(of_streams).find(|acl| !acl.is_deny)
 }
 
 impl fmt::Display for Acl {
@@ -140,6 +143,8 @@ impl fmt::Display for Acl {
         write!(f, "{} {principal} to {} ", if self.is_deny { "deny" } else { "allow" }, operation.word())?;
         match (kind, self.is_prefix) {
             (Kind::Cluster, _) => f.write_str("the cluster")?,
+            (Kind::Vhost, _) if name == ANY => f.write_str("the streams of every vhost")?,
+            (Kind::Vhost, _) => write!(f, "the streams of vhost '{name}'")?,
             (_, true) => write!(f, "every {} that begins with '{name}'", kind.word())?,
             _ if name == ANY => write!(f, "every {}", kind.word())?,
             _ => write!(f, "{} '{name}'", kind.word())?,

@@ -37,6 +37,8 @@ pub enum SecurityChange {
     /// Ends the user's logins, by giving it a new id.
     Disconnect(String),
     MakeStrict,
+    /// Adds an ACL of the kind `Vhost`, which counts for the streams of that virtual host. Storage level 5.
+    AddStreamsAcl(Acl),
 }
 
 /// What is left out stays as it is.
@@ -83,7 +85,7 @@ impl fmt::Display for SecurityChange {
             Self::RequireTls(is_required) => write!(f, "set tls.required={is_required}"),
             Self::RequireLogin(is_required) => write!(f, "set login.required={is_required}"),
             Self::Authorize(mode) => write!(f, "set authorization={}", mode.word()),
-            Self::AddAcl(acl) => write!(f, "add the ACL to {acl}"),
+            Self::AddAcl(acl) | Self::AddStreamsAcl(acl) => write!(f, "add the ACL to {acl}"),
             Self::RemoveAcl(acl) => write!(f, "remove the ACL to {acl}"),
             Self::PutGrant(grant) => write!(f, "set the grant of {grant}"),
             Self::RemoveGrant(place) => write!(f, "remove the grant of {place}"),
@@ -123,6 +125,7 @@ impl Security {
             SecurityChange::Authorize(mode) => self.switches.authorization = mode,
             SecurityChange::MakeStrict => self.switches.is_strict = true,
             SecurityChange::AddAcl(acl) => self.rules.add_acl(acl)?,
+            SecurityChange::AddStreamsAcl(acl) => self.rules.add_streams_acl(acl)?,
             SecurityChange::RemoveAcl(acl) => self.rules.remove_acl(&acl)?,
             SecurityChange::PutGrant(grant) if !self.users.contains_key(&grant.place.user) => {
                 return Err(no_user(&grant.place.user));

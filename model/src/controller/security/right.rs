@@ -70,6 +70,7 @@ words! {
         TransactionalId = "transactional-id", Some(5);
         DelegationToken = "delegation-token", Some(6);
         User = "user", Some(7);
+        /// In an ACL: the streams of the virtual host, with their cursors.
         Vhost = "vhost", None;
         Queue = "queue", None;
         Exchange = "exchange", None;
@@ -82,7 +83,7 @@ words! {
 pub struct Resource<'a> {
     pub kind: Kind,
     pub name: Cow<'a, str>,
-    /// The virtual host of a queue, of an exchange, or of the stream that a topic stands for.
+    /// The virtual host of a queue, of an exchange, or of the stream that a topic or a group stands for.
     pub vhost: Option<Cow<'a, str>>,
     /// A routing key of a topic exchange.
     pub key: Option<Cow<'a, str>>,
@@ -126,7 +127,7 @@ impl<'a> Resource<'a> {
     pub fn named(kind: Kind, name: &'a str, vhost: &'a str, key: Option<&'a str>) -> Self {
         match kind {
             Kind::Cluster => Self::CLUSTER,
-            Kind::Topic => Self::topic(name).in_vhost(vhost),
+            Kind::Topic | Kind::Group => Self::new(kind, name).in_vhost(vhost),
             Kind::Queue => Self::queue(vhost, name),
             Kind::Exchange => Self { key: key.map(Cow::from), ..Self::exchange(vhost, name) },
             _ => Self::new(kind, name),
@@ -141,6 +142,11 @@ impl<'a> Resource<'a> {
     #[must_use]
     pub fn with_key(self, key: impl Into<Cow<'a, str>>) -> Self {
         Self { key: Some(key.into()), ..self }
+    }
+
+    /// The virtual host whose grant decides.
+    pub fn granted_in(&self) -> Option<&str> {
+        self.vhost.as_deref().filter(|_| matches!(self.kind, Kind::Queue | Kind::Exchange))
     }
 
     /// The bytes of its texts.
@@ -175,7 +181,7 @@ impl fmt::Display for Resource<'_> {
             Kind::TopicOfQueue => write!(f, "topic '{}'", self.name)?,
             kind => write!(f, "{} '{}'", kind.word(), self.name)?,
         }
-        self.vhost.iter().try_for_each(|vhost| write!(f, " in vhost '{vhost}'"))
+        self.granted_in().iter().try_for_each(|vhost| write!(f, " in vhost '{vhost}'"))
     }
 }
 

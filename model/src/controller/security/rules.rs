@@ -49,6 +49,18 @@ impl Rules {
     /// As in Kafka, adding an ACL that exists succeeds.
     pub(super) fn add_acl(&mut self, acl: Acl) -> Result<(), Error> {
         acl.check()?;
+        self.insert_acl(acl)
+    }
+
+    pub(super) fn add_streams_acl(&mut self, acl: Acl) -> Result<(), Error> {
+        if acl.kind != Kind::Vhost || acl.is_prefix {
+            return Err(Error::new(Code::InvalidRequest, "an ACL for streams names a virtual host, and no prefix"));
+        }
+        Acl { kind: Kind::Topic, ..acl.clone() }.check()?;
+        self.insert_acl(acl)
+    }
+
+    fn insert_acl(&mut self, acl: Acl) -> Result<(), Error> {
         if let Err(at) = self.acls.binary_search_by(|other| (**other).cmp(&acl)) {
             self.resize(self.acls.len() + 1, self.bytes + size(&acl))?;
             self.acls.insert(at, Arc::new(acl));

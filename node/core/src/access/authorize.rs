@@ -4,6 +4,7 @@ use std::fmt;
 
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Right, Security};
 
+use super::logs::placed;
 use super::missing_rights::shortened;
 use super::{Access, AccessDecision, Action, Caller, Guarded, Permit, Principal};
 
@@ -63,6 +64,7 @@ impl Access {
         let usual = guarded.rights(operation, &image).into_iter().map(|right| (right, false));
         let strict = guarded.strict_rights(operation, &image).into_iter().map(|right| (right, switches.is_lenient()));
         for (right, is_served) in usual.chain(strict) {
+            let right = placed(right, &image);
             let Some(verdict) = self.objection(caller, image.security(), &right) else { continue };
             let right = shortened(&right);
             self.note_lack(caller, &right, is_served);
@@ -107,7 +109,7 @@ impl Access {
         if self.switches().is_strict {
             rights.extend(guarded.strict_rights(operation, &image));
         }
-        rights.iter().all(|right| self.judge_caller(caller, image.security(), right).allows())
+        rights.into_iter().all(|right| self.judge_caller(caller, image.security(), &placed(right, &image)).allows())
     }
 
     /// As [`Self::has_rights`], for a user that is not the caller.

@@ -3,7 +3,7 @@
 use model::controller::Image;
 use model::controller::security::Operation::{self, Configure, Delete, Write};
 use model::controller::security::{Kind, Resource, Right};
-use model::controller::topology::{LogKind, Queue};
+use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::exchange::ExchangeKind;
 
 /// What the doors of Redis and NATS ask for.
@@ -11,7 +11,7 @@ pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> V
     match image.topic_by_id(queue.topic) {
         Some(topic) if queue.kind() != LogKind::RedisStream => vec![operation.on(Resource::topic(&topic.name))],
         // The topic's name may be derived from the key. A deny on that name counts too.
-        _ => [operation.on(Resource::topic(&queue.name))]
+        _ => [operation.on(on_stream(Resource::topic(&queue.name), queue))]
             .into_iter()
             .chain(on_topic_of(queue, operation, image))
             .collect(),
@@ -35,6 +35,37 @@ pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image
         LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket => {
             on_log(queue, if operation == Configure { Delete } else { operation }, image)
         }
+    }
+}
+
+/// Lets the ACLs for the streams of the log's virtual host count for `resource`, if the log is such a stream.
+pub fn on_stream<'a>(resource: Resource<'a>, log: &'a Queue) -> Resource<'a> {
+    let is_stream = match log.kind() {
+        LogKind::Topic | LogKind::Queue => false,
+        // A topic that a stream has taken over stays Kafka's.
+        LogKind::RabbitStream => log.made_topic,
+        LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket => true,
+    };
+    if is_stream { resource.in_vhost(&log.vhost) } else { Resource { vhost: None, ..resource } }
+}
+
+/// A topic's name does not tell its virtual host, so the image does. The door's word counts only for a stream that does
+/// not exist.
+pub fn placed<'a>(right: Right<'a>, image: &'a Image) -> Right<'a> {
+    if !matches!(right.resource.kind, Kind::Topic | Kind::TopicOfQueue) {
+        return right;
+    }
+    let Right { operation, resource } = right;
+    let Some(topic) = image.topic(&resource.name) else {
+        let key = image.topology.vhost(DEFAULT_VHOST).and_then(|vhost| vhost.queue(&resource.name));
+        return match key.filter(|key| key.kind() == LogKind::RedisStream) {
+            Some(key) => operation.on(on_stream(resource, key)),
+            None => operation.on(resource),
+        };
+    };
+    match image.queue_of_topic(topic.id) {
+        Some(log) => operation.on(on_stream(resource, log)),
+        None => operation.on(Resource { vhost: None, ..resource }),
     }
 }
 

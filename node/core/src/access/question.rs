@@ -32,7 +32,10 @@ impl Guarded for CheckedResource<'_> {
             }
             (Kind::Queue, Some(queue)) => queue.rights(operation, image),
             (Kind::Topic, Some(queue)) => on_log(queue, operation, image),
-            (Kind::Topic, None) if vhost == DEFAULT_VHOST => vec![operation.on(Resource::topic(&resource.name))],
+            // Nothing tells that such a name is meant for a stream, so the answer is Kafka's.
+            (Kind::Topic, None) | (Kind::Group, _) if vhost == DEFAULT_VHOST => {
+                vec![operation.on(Resource { vhost: None, ..resource.clone() })]
+            }
             (Kind::Topic, None) => {
                 vec![operation.on(Resource { name: topic_name(vhost, &resource.name).into(), ..resource.clone() })]
             }

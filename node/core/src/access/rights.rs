@@ -191,7 +191,7 @@ impl Guarded for TopologyCommand {
 /// A stream gets what a subscriber of its subjects would.
 fn putting_stream<'a>(image: &'a Image, vhost: &'a str, put: &'a PutStream) -> Vec<Right<'a>> {
     let name = image.topic_by_id(put.topic).map_or_else(|| topic_name(vhost, &put.name), |topic| topic.name.clone());
-    let topic = Resource { name: name.into(), ..Resource::topic("") };
+    let topic = Resource { name: name.into(), ..Resource::topic("").in_vhost(vhost) };
     let operation = if put.stream.limits.version == 1 { Create } else { AlterConfigs };
 
     let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);

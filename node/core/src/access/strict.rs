@@ -32,7 +32,7 @@ pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) ->
 
     match &command.change {
         DeclareStream(NewStream { queue, origin: Origin::Redis, .. }) if vhost.queue(&queue.name).is_none() => {
-            vec![Create.on(Resource::topic(&queue.name))]
+            vec![Create.on(Resource::topic(&queue.name).in_vhost(&command.vhost))]
         }
         DeclareQueue(new)
         | DeclareQueueAs(new, _)

@@ -69,7 +69,7 @@ impl Access {
             (Kind::Queue | Kind::Exchange, _) => grant(vhost, None)
                 .map_or(AccessDecision::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name)),
             _ if user.has(Role::Admin) => AccessDecision::Role(Role::Admin),
-            (Kind::TopicOfQueue, _) => match security.rules.deciding(asker, *operation, Kind::Topic, &resource.name) {
+            (Kind::TopicOfQueue, _) => match deciding(&security.rules, asker, right) {
                 Some(acl) if acl.is_deny => AccessDecision::Acl(acl.clone()),
                 _ => AccessDecision::Unrestricted,
             },
@@ -98,10 +98,19 @@ impl Access {
     }
 }
 
+/// Among the ACLs for the resource's name and those for the streams of its virtual host, a deny wins.
+fn deciding<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&'a Arc<Acl>> {
+    let Right { operation, resource } = right;
+    let kind = if resource.kind == Kind::TopicOfQueue { Kind::Topic } else { resource.kind };
+    let by_name = rules.deciding(asker, *operation, kind, &resource.name);
+    let by_vhost = resource.vhost.as_deref().and_then(|vhost| rules.deciding(asker, *operation, Kind::Vhost, vhost));
+    by_vhost.filter(|acl| acl.is_deny).or(by_name).or(by_vhost)
+}
+
 /// Two of Kafka's rights can be had in a second way.
 fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&'a Arc<Acl>> {
     let Right { operation, resource } = right;
-    let own = rules.deciding(asker, *operation, resource.kind, &resource.name);
+    let own = deciding(rules, asker, right);
     let other = || match (operation, resource.kind) {
         (Create, Kind::Topic) => rules.deciding(asker, Create, Kind::Cluster, CLUSTER_NAME),
         (IdempotentWrite, Kind::Cluster) => rules.writing_any(asker),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSecured, SecuritySwitch};
-use crate::access::{AccessDecision, Caller, CheckedResource, Guarded, remedies};
+use crate::access::{AccessDecision, Caller, CheckedResource, Guarded, placed, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{InsecureClient, Lack};
@@ -57,6 +57,7 @@ impl Cluster {
         let mut rights = question.rights(operation, &image);
         let usual = rights.len();
         rights.extend(question.strict_rights(operation, &image));
+        let rights: Vec<_> = rights.into_iter().map(|right| placed(right, &image)).collect();
 
         let judge = |right: &Right<'_>| self.access().judge(image.security(), asker, right);
         let Some(place) = rights.iter().position(|right| !judge(right).allows()) else {
@@ -210,7 +211,7 @@ fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>
     if (*operation, resource.kind) == (Write, Kind::Topic) {
         implied.push(IdempotentWrite.on(Resource::CLUSTER));
     }
-    if let Some(vhost) = resource.vhost.as_ref().filter(|_| resource.key.is_none()) {
+    if let Some(vhost) = resource.granted_in().filter(|_| resource.key.is_none()) {
         implied.extend([Read, Describe].map(|operation| operation.on(Resource::vhost(vhost))));
     }
     implied

@@ -7,7 +7,7 @@ use model::controller::topology::Queue;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
 
-use crate::access::{Guarded, Permit, on_log};
+use crate::access::{Guarded, Permit, on_log, on_stream};
 
 /// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
 #[derive(Clone, Debug)]
@@ -64,9 +64,9 @@ impl Guarded for StreamHandle {
 /// Whoever changes a cursor must be allowed to read its log.
 impl Guarded for NamedCursor {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        let on_stream = if operation == Operation::Describe { operation } else { Operation::Read };
-        let mut rights = self.stream.rights(on_stream, image);
-        rights.push(operation.on(Resource::group(&self.name)));
+        let reading = if operation == Operation::Describe { operation } else { Operation::Read };
+        let mut rights = self.stream.rights(reading, image);
+        rights.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
         rights
     }
 }

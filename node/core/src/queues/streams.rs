@@ -34,7 +34,7 @@ impl Queues {
         match self.stream(key) {
             Ok(Some(stream)) => Ok(Some(self.access().authorize(caller, action, stream)?)),
             absent => {
-                self.access().authorize(caller, action, Resource::topic(key))?;
+                self.access().authorize(caller, action, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
                 absent.map(|_| None)
             }
         }
@@ -62,7 +62,7 @@ impl Queues {
 
     /// Creates a stream, unless the key names something already.
     pub async fn create_stream(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
-        self.access().authorize(caller, Create, Resource::topic(key))?;
+        self.access().authorize(caller, Create, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
         self.0.cluster.require(Level::V4).await.map_err(StreamError::Level)?;
 
         let new = NewStream::of_own_topic(key, random_topic_id(), Origin::Redis);

@@ -66,7 +66,8 @@ impl SubjectSession {
     /// it never learns whether it exists.
     pub async fn stream_for<A: Action>(&self, action: A, name: &str) -> Result<Permit<A, StreamHandle>, StreamFailure> {
         if self.find(name).is_none() {
-            self.access().authorize(&self.caller, action, Resource::topic(&topic_name(&self.vhost, name)))?;
+            let topic = topic_name(&self.vhost, name);
+            self.access().authorize(&self.caller, action, Resource::topic(&topic).in_vhost(&self.vhost))?;
             // Another node may just have made it.
             if !Box::pin(self.subjects.check_image()).await {
                 return Err(StreamError::Unavailable("this node reaches no controller".to_owned()).into());

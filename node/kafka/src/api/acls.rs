@@ -68,6 +68,7 @@ impl Fields {
         }
     }
 
+    /// Kafka has no type for the streams of a virtual host, so no filter finds their ACLs.
     pub(super) fn finds(&self, acl: &Acl) -> bool {
         let number = |wanted: i8, own: Option<i8>| wanted == ANY || Some(wanted) == own;
         let text = |wanted: &Option<Str>, own: &str| wanted.as_ref().is_none_or(|wanted| wanted.as_str() == own);
@@ -76,6 +77,7 @@ impl Fields {
             wanted => number(wanted, Some(pattern(acl))) && text(&self.name, &acl.name),
         };
         is_named
+            && acl.kind.kafka().is_some()
             && number(self.kind, acl.kind.kafka())
             && number(self.operation, acl.operation.kafka())
             && number(self.permission, Some(permission(acl)))

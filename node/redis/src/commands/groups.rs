@@ -1,5 +1,6 @@
 //! XGROUP and XACK. A group is a named cursor.
 use model::controller::security::Resource;
+use model::controller::topology::DEFAULT_VHOST;
 use model::stream::Id;
 use node_core::access::{Delete, Describe, Permit, Read};
 use node_core::cursors::{CursorStart, NamedCursor};
@@ -50,7 +51,7 @@ impl<'a> Place<'a> {
 pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
     let place = Place::parse(words)?;
     if place.makes_stream && client.find(Read, place.key)?.is_none() {
-        client.access().authorize(&client.caller(), Read, Resource::group(place.group))?;
+        client.access().authorize(&client.caller(), Read, Resource::group(place.group).in_vhost(DEFAULT_VHOST))?;
         client.queues().create_stream(&client.caller(), place.key).await?;
     }
     let (cursor, start) = place.find(client).await?;
