@@ -105,6 +105,7 @@ bugs! {
     ProofUnchecked = "a node takes a caller's proof of the cluster's secret without checking it (NATS 2026-16)",
     StartingNodeAdmits = "a node that starts serves clients by its old image, in which the cluster is still open",
     AllowedOnceIsAllowed = "a connection keeps what it was allowed when the rules change (EMQX 10192: revoked, and still served)",
+    GrantOpensStream = "a grant alone opens a Redis stream through AMQP, though no ACL allows its key",
     RemovedDenyStays = "an ACL that denies is reported as removed, and stays (a client that may is refused for good)",
     TokenIgnored = "a take that is repeated after a lost answer gets other messages (the first belong to a client that never saw them)",
     BornIgnored = "a late command for a closed cursor reaches the next cursor of the same number",

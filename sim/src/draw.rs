@@ -42,6 +42,8 @@ pub enum Workload {
     Deposed,
     /// A Redis stream is loaded from a copy, as `restore --topic` does it.
     Restores,
+    /// In a run with logins, the tenant also uses a Redis stream through AMQP.
+    Grants,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -50,7 +52,7 @@ impl Workload {
     /// How many of a hundred seeds draw the workload.
     fn percent(self) -> u64 {
         match self {
-            Self::Deposed => 100,
+            Self::Deposed | Self::Grants => 100,
             Self::Log => 75,
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
@@ -97,6 +99,9 @@ impl DrawOptions {
 pub fn of(seed: u64) -> Workloads {
     let is_drawn = |workload: &Workload| mix(mix(seed ^ SALT) ^ (*workload as u64)) % 100 < workload.percent();
     let mut drawn: Workloads = Workload::value_variants().iter().copied().filter(is_drawn).collect();
+    if !drawn.contains(&Workload::Logins) {
+        drawn.remove(&Workload::Grants);
+    }
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
@@ -118,7 +123,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Library => seed % 6 == 4 && !is_closed,
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
-        Workload::Backups | Workload::Deposed | Workload::Restores => false,
+        Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -124,6 +124,8 @@ pub const TOMBSTONE_MS: u64 = 4_000;
 pub const DEAD_LETTERS: &str = "graves";
 /// The queue of [`Password::TENANT`], and its topic.
 pub const GUARDED: &str = "guarded";
+/// The Redis stream of that user. Its topic has another name, and a prefix [`GUARDED`] covers only the key.
+pub const GUARDED_KEY: &str = "guarded:key";
 
 /// A group of the workload.
 #[derive(Clone, Copy)]

@@ -118,12 +118,15 @@ pub async fn run(
             }
             Workload::Logins => {
                 logins::spawn(&history, &mut rng, &mut tasks);
+                if has(Workload::Grants) {
+                    tenant::create_key(&calls, &history).await;
+                }
                 tenant::spawn(&history, &mut rng, &mut tasks).await;
             }
             Workload::Restores => {
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
-            Workload::Redis | Workload::Nats | Workload::Backups | Workload::Deposed => {}
+            Workload::Redis | Workload::Nats | Workload::Backups | Workload::Deposed | Workload::Grants => {}
         }
     }
     while let Some(ended) = tasks.join_next().await {

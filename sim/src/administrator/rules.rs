@@ -21,7 +21,7 @@ use crate::cluster::{State, View};
 use crate::history::History;
 use crate::history::logins::Credential;
 use crate::history::rights::{Applied, Rules, Terms};
-use crate::plan::{GRACE, GUARDED, Password, heal_time, workload_end};
+use crate::plan::{GRACE, GUARDED, GUARDED_KEY, Password, heal_time, workload_end};
 
 const MARKER: &str = "marker";
 /// Between two commands: long enough for most requests to meet no change.
@@ -61,7 +61,7 @@ impl RuleMaker {
         let number = self.requested.len();
         self.requested.push(rules);
         history.tell(at, format!("rules {number} are requested of node {node}: {rules:?}"));
-        runtime.spawn(set(rooms.clone(), rules, number, self.keys.clone()));
+        runtime.spawn(set(rooms.clone(), rules, number, history.logins.rights.has_key, self.keys.clone()));
     }
 
     fn choose(&mut self, may_close: bool) -> Rules {
@@ -102,6 +102,7 @@ async fn set(
     rooms: Rooms,
     rules: Rules,
     number: usize,
+    has_key: bool,
     keys: Arc<OnceCell<security::Password>>,
 ) -> Result<(), NotSecured> {
     use SecurityChange::*;
@@ -123,6 +124,13 @@ async fn set(
         let deny = Acl { is_deny: true, is_prefix: true, ..allow.clone() };
         changes.push(if terms.is_allowed { AddAcl(allow) } else { RemoveAcl(allow) });
         changes.push(if terms.is_denied { AddAcl(deny) } else { RemoveAcl(deny) });
+        if has_key {
+            let allow = allowing(Password::TENANT, operation, Kind::Topic, GUARDED_KEY);
+            changes.push(if terms.is_allowed { AddAcl(allow) } else { RemoveAcl(allow) });
+        }
+    }
+    if has_key {
+        changes.push(MakeStrict);
     }
     rooms.cluster.secure(&Caller::owner(), changes).await.map(drop)
 }

@@ -4,13 +4,13 @@
 use model::controller::security::Authorization;
 
 use crate::history::History;
-use crate::history::rights::{Act, Decision};
+use crate::history::rights::Decision;
 use crate::plan::{GRACE, heal_time};
 
 pub fn check(history: &History) -> Vec<String> {
     let rights = &history.logins.rights;
     let mut violations = Vec::new();
-    let mut awaited = if rights.has_queue { Act::ALL.to_vec() } else { Vec::new() };
+    let mut awaited = if rights.has_queue { rights.acts() } else { Vec::new() };
     for decision @ &Decision { act, node, from, is_admitted, .. } in &rights.decisions {
         let Some(rules) = rights.rules_of(decision).filter(|rules| rules.allow(act)) else { continue };
         if !is_admitted {
@@ -27,7 +27,7 @@ pub fn check(history: &History) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::rights::{Applied, Rules};
+    use crate::history::rights::{Act, Applied, Rules};
 
     #[test]
     fn a_refusal_and_a_lasting_silence_are_seen() {
@@ -39,7 +39,7 @@ mod tests {
             [(heal_time() + GRACE, true, 0), (heal_time(), true, 4), (heal_time() + GRACE, false, 8)]
         {
             let decision = |act| Decision { act, node: 1, from, until: from, is_admitted };
-            history.logins.rights.decisions = Act::ALL.map(decision).to_vec();
+            history.logins.rights.decisions = Act::ON_QUEUE.map(decision).to_vec();
             assert_eq!(check(&history).len(), violations, "from {from:?}");
         }
     }

@@ -20,7 +20,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::history::rights::{Act, Applied, Rules};
+    use crate::history::rights::{Act, Applied, Rules, Terms};
 
     #[test]
     fn a_revocation_binds_the_node_that_has_applied_it_before_the_request() {
@@ -36,5 +36,11 @@ mod tests {
                 vec![Decision { act: Act::Consume, node, from, until, is_admitted: true }];
             assert_eq!(check(&history).len(), violations, "node {node} from {from:?}");
         }
+    }
+
+    #[test]
+    fn a_grant_alone_opens_the_queue_and_not_the_key() {
+        let rules = Rules { write: Terms { is_allowed: false, ..Rules::GENEROUS.write }, ..Rules::GENEROUS };
+        assert!(rules.allow(Act::Publish) && !rules.allow(Act::PublishToKey) && rules.allow(Act::ConsumeKey));
     }
 }

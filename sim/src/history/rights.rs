@@ -6,17 +6,21 @@ use std::time::Duration;
 
 use model::controller::security::Authorization;
 
-/// What the tenant does with the queue `GUARDED`, or with its topic.
+/// What the tenant does with the queue `GUARDED`, with its topic, or through AMQP with the Redis stream
+/// `GUARDED_KEY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     Produce,
     Fetch,
     Publish,
     Consume,
+    PublishToKey,
+    ConsumeKey,
 }
 
 impl Act {
-    pub const ALL: [Self; 4] = [Self::Produce, Self::Fetch, Self::Publish, Self::Consume];
+    pub const ON_QUEUE: [Self; 4] = [Self::Produce, Self::Fetch, Self::Publish, Self::Consume];
+    pub const ON_KEY: [Self; 2] = [Self::PublishToKey, Self::ConsumeKey];
 }
 
 /// The rules about one operation.
@@ -48,10 +52,11 @@ impl Rules {
     };
 
     pub fn allow(self, act: Act) -> bool {
-        let terms = if matches!(act, Act::Fetch | Act::Consume) { self.read } else { self.write };
+        let terms = if matches!(act, Act::Fetch | Act::Consume | Act::ConsumeKey) { self.read } else { self.write };
         let has_right = match act {
             Act::Produce | Act::Fetch => terms.is_allowed,
             Act::Publish | Act::Consume => self.has_grant && terms.is_granted,
+            Act::PublishToKey | Act::ConsumeKey => self.has_grant && terms.is_granted && terms.is_allowed,
         };
         self.has_user && (self.mode != Authorization::Closed || (has_right && !terms.is_denied))
     }
@@ -80,12 +85,23 @@ pub struct Decision {
 pub struct Rights {
     /// Whether the queue exists.
     pub has_queue: bool,
+    /// Whether the Redis stream exists, which it does before the queue if at all.
+    pub has_key: bool,
     /// By node, oldest first. A node that starts with an older image stays bound by what it had applied.
     pub applied: BTreeMap<u32, Vec<Applied>>,
     pub decisions: Vec<Decision>,
 }
 
 impl Rights {
+    /// What the tenant does in this run.
+    pub fn acts(&self) -> Vec<Act> {
+        let mut acts = Act::ON_QUEUE.to_vec();
+        if self.has_key {
+            acts.extend(Act::ON_KEY);
+        }
+        acts
+    }
+
     /// The rules by which the node had to decide. `None` if it applied a change meanwhile.
     pub fn rules_of(&self, decision: &Decision) -> Option<Rules> {
         let last = self.applied.get(&decision.node)?.iter().rfind(|applied| applied.at <= decision.until)?;

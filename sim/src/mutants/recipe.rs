@@ -133,6 +133,7 @@ fn recipe(bug: Bug) -> Recipe {
         CutLinkIgnored => Recipe::new(&[Probes], &[LASTING_CUT]),
         StaleRouteTrusted => Recipe::new(&[Probes], &[ISOLATION, LOST_CLIENTS]),
         ProofUnchecked | AllowedOnceIsAllowed | RemovedDenyStays => Recipe::new(&[Logins], &[]),
+        GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
         StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
         BornIgnored | EveryCursorPins | CheckpointForgetsOwners => Recipe::new(&[Redis], &[]),
         TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),

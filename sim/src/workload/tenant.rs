@@ -4,6 +4,9 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use node_core::access::Caller;
+use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
@@ -21,11 +24,22 @@ use super::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use super::{PAUSE, SharedHistory, now};
 use crate::history::Partition;
 use crate::history::rights::{Act, Decision};
-use crate::plan::{GUARDED, MACHINES, NODES, Password, workload_end};
+use crate::operator::RoomCalls;
+use crate::plan::{GUARDED, GUARDED_KEY, MACHINES, NODES, Password, workload_end};
 
 /// Between two requests of one client.
 const PAUSE_MS: std::ops::Range<u64> = 100..400;
 const PARTITION: Partition = Partition { topic: GUARDED, index: 0 };
+
+/// Makes the Redis stream.
+pub async fn create_key(calls: &RoomCalls, history: &SharedHistory) {
+    let create =
+        |rooms: Rooms| async move { rooms.queues.create_stream(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed();
+    while !calls.succeeds(create).await {
+        sleep(PAUSE).await;
+    }
+    history.borrow_mut().logins.rights.has_key = true;
+}
 
 /// Makes the queue, and begins the clients.
 pub async fn spawn(history: &SharedHistory, rng: &mut SmallRng, tasks: &mut JoinSet<()>) {
@@ -34,8 +48,9 @@ pub async fn spawn(history: &SharedHistory, rng: &mut SmallRng, tasks: &mut Join
     }
     history.borrow_mut().logins.rights.has_queue = true;
 
+    let acts = history.borrow().logins.rights.acts();
     for node in 1..=MACHINES {
-        for act in Act::ALL {
+        for &act in &acts {
             let rng = SmallRng::seed_from_u64(rng.random());
             tasks.spawn_local(Tenant { act, node, asked: now(), history: history.clone(), rng }.run());
         }
@@ -61,8 +76,10 @@ impl Tenant {
         while self.next_turn().await {
             let ended = match self.act {
                 Act::Produce | Act::Fetch => self.use_topic().await,
-                Act::Publish => self.publish().await,
-                Act::Consume => self.consume().await,
+                Act::Publish => self.publish(GUARDED).await,
+                Act::Consume => self.consume(GUARDED).await,
+                Act::PublishToKey => self.publish(GUARDED_KEY).await,
+                Act::ConsumeKey => self.consume(GUARDED_KEY).await,
             };
             if ended.is_err_and(|error| error.is::<Forbidden>()) {
                 self.note(self.asked, false);
@@ -112,21 +129,26 @@ impl Tenant {
     }
 
     /// A message that gets a nack was admitted too.
-    async fn publish(&mut self) -> anyhow::Result<()> {
+    async fn publish(&mut self, log: &str) -> anyhow::Result<()> {
         let mut connection = Connection::open_as(self.node, Password::TENANT).await?;
         connection.ask(confirm::Select { no_wait: false }).await?;
         while self.next_turn().await {
-            connection.publish("", GUARDED, &Properties::default(), self.body().as_bytes()).await?;
+            connection.publish("", log, &Properties::default(), self.body().as_bytes()).await?;
             connection.answered().await?;
             self.note(self.asked, true);
         }
         Ok(())
     }
 
-    async fn consume(&mut self) -> anyhow::Result<()> {
+    async fn consume(&mut self, log: &str) -> anyhow::Result<()> {
         let mut connection = Connection::open_as(self.node, Password::TENANT).await?;
+        // A stream needs a prefetch and acknowledgements, which fall due only after more messages than a run has.
+        let no_ack = self.act == Act::Consume;
+        if !no_ack {
+            connection.ask(basic::Qos { prefetch_count: u16::MAX, ..Default::default() }).await?;
+        }
         self.asked = now();
-        connection.ask(basic::Consume { queue: short(GUARDED), no_ack: true, ..Default::default() }).await?;
+        connection.ask(basic::Consume { queue: short(log), no_ack, ..Default::default() }).await?;
         self.note(self.asked, true);
 
         while now() < workload_end() {

@@ -5,6 +5,7 @@ use model::controller::security::Operation::{self, Configure, Delete, Write};
 use model::controller::security::{Kind, Resource, Right};
 use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::exchange::ExchangeKind;
+use model::planted::{self, Bug};
 
 /// What the doors of Redis and NATS ask for.
 pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
@@ -30,6 +31,7 @@ pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) ->
 pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
     match queue.kind() {
         LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => Vec::new(),
+        LogKind::RedisStream if planted::is(Bug::GrantOpensStream) => Vec::new(),
         // `on_topic_of` asks for this right in every closed cluster.
         LogKind::JetStream | LogKind::Bucket if operation == Write => Vec::new(),
         LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket => {
