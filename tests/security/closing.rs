@@ -64,7 +64,7 @@ fn the_commands_of_acl_missing_allow_what_was_watched_and_nothing_else() {
 }
 
 /// In the site's folder, where `flotilla` is the node's owner.
-fn run_in_a_shell(site: &Site, script: &str) {
+pub fn run_in_a_shell(site: &Site, script: &str) {
     let mut shell = Command::new("sh");
     shell.arg("-e").current_dir(site.path("")).env_clear().env("BINARY", binary());
     shell.env("FLOTILLA_CONTEXTS", site.path("contexts.toml")).env("FLOTILLA_ADMIN", site.node().admin().to_string());

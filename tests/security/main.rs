@@ -8,6 +8,7 @@ mod closing;
 mod curl;
 mod disaster;
 mod flood;
+mod inboxes;
 mod kafka;
 mod kinds;
 mod nats;

@@ -319,17 +319,39 @@ async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
 }
 
 /// Each command stands below comments that say what it is for. Some shells run a pasted comment, so the names in it
-/// keep only harmless signs.
+/// keep only harmless signs. A topic permission sorts before the grant that it narrows.
 fn script(missing: &[MissingRight]) -> String {
+    let only =
+        |text: &str, signs: &str| text.replace(|sign: char| !sign.is_alphanumeric() && !signs.contains(sign), "?");
     let mut by_command = BTreeMap::<_, String>::new();
-    for MissingRight { user, address, action, why, command, .. } in missing {
-        let action = action.replace(|letter: char| !letter.is_alphanumeric() && !" '._-/@:*#".contains(letter), "?");
-        *by_command.entry((user, command)).or_default() +=
-            &format!("# {user} from {address} asks to {action}: {why}\n");
+    for MissingRight { user, address, action, why, command, warning, .. } in missing {
+        // The names of an entry with a command hold no quote, so a pattern's `>` stays within quotes.
+        let action = only(action, if command.is_some() { " '._-/@:*#>" } else { " '._-/@:*#" });
+        let why = why.replace(|sign: char| sign.is_control() || (sign.is_whitespace() && sign != ' '), "?");
+        let comments = by_command.entry((user, command)).or_default();
+        *comments += &format!("# {} from {address} asks to {action}: {why}\n", only(user, " ._-/@:=,"));
+        if let Some(warning) = warning {
+            *comments += &format!("# Warning: {warning}.\n");
+        }
     }
     let lines = |((_, command), comments): ((_, &Option<String>), String)| match command {
         Some(command) => format!("{comments}{command}\n"),
         None => format!("{comments}# No command is offered for this.\n"),
     };
     by_command.into_iter().map(lines).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_of_a_client_leaves_its_comment() {
+        let text = "a\nb\rc\u{85}d\u{2028}e";
+        let entry = json!({ "user": text, "address": "10.0.0.1", "action": text, "why": text, "denied": false });
+        assert_eq!(
+            script(&[serde_json::from_value(entry).unwrap()]),
+            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n# No command is offered for this.\n"
+        );
+    }
 }

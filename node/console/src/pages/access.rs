@@ -60,7 +60,10 @@ fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
             tr {
                 td { (one.user) }
                 td.notes { (one.action) }
-                td.notes { (reason(&one.why, one.command.as_deref())) }
+                td.notes {
+                    (reason(&one.why, one.command.as_deref()))
+                    @if let Some(warning) = &one.warning { p { b { "Warning: " } (warning) "." } }
+                }
                 td { (one.address) }
                 (numbers(&[optional(one.times.map(count))]))
                 td.time { (optional(one.last_ms.map(time))) }

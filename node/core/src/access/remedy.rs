@@ -4,10 +4,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Resource, Right};
-use model::controller::topology::GENERATED;
+use model::controller::topology::{GENERATED, SUBJECTS_EXCHANGE};
 use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 
+use super::family::{DEFAULT_INBOXES, Family, Rule, is_of_subjects, subject_of};
 use super::{AccessDecision, check_expressions};
+
+const SHARED_INBOXES: &str = "this rule covers the inboxes of all clients. To narrow it, give the client that asks an \
+    inbox prefix of its own, such as _INBOX.NAME";
+const MADE_UP: &str = "the client makes these names up, so only an ACL for every group would last. Give the consumer \
+    a durable name, or allow the group '*'";
+const PERHAPS_MADE_UP: &str = "if the client has made this name up, the rule does not last. Give the consumer a \
+    durable name";
+const NO_EXPRESSION: &str = "the expression would get too long, or has a look-around. Write one yourself";
+const ALL_SUBJECTS: &str = "this right would open every subject. First name the allowed subjects in a grant with \
+    --exchange amq.nats";
+
+pub struct Remedy {
+    /// `None` where no single rule fits.
+    pub command: Option<String>,
+    pub warning: Option<&'static str>,
+}
 
 /// One expression of one grant.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -16,23 +33,68 @@ struct Slot {
     operation: Operation,
 }
 
-/// A command for each right; `None` where no single rule fits. A grant has one expression for each operation, so the
-/// rights that it must gain share a command.
-pub fn remedies(user: &str, lacked: &[(&Right<'_>, AccessDecision)]) -> Vec<Option<String>> {
-    let mut wanted = BTreeMap::<Slot, (&str, BTreeSet<String>)>::new();
-    for (right, verdict) in lacked {
-        if let Some((slot, before)) = slot(user, right, verdict) {
-            wanted.entry(slot).or_insert((before, BTreeSet::new())).1.insert(exactly(&right.resource));
+/// What an expression is, and what it must gain.
+struct Wanted<'a> {
+    before: &'a str,
+    names: BTreeSet<String>,
+    /// A new topic permission must not take this operation's subjects away.
+    unlimited: Option<Operation>,
+}
+
+/// A remedy for each family. A grant has one expression for each operation, so the rights that it must gain share a
+/// command.
+pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> {
+    let mut wanted = BTreeMap::<Slot, Wanted<'_>>::new();
+    // The virtual hosts in which no topic permission limits the user's subjects.
+    let mut unlimited_in = BTreeSet::<&str>::new();
+    for (family, verdict) in lacked {
+        let mut unlimited = None;
+        if let AccessDecision::NoTopicPermission { other } = verdict {
+            unlimited = *other;
+            unlimited_in.extend(family.right.resource.vhost.as_deref());
+        }
+        if let Some((slot, before)) = slot(user, &family.right, verdict) {
+            let fresh = Wanted { before, names: BTreeSet::new(), unlimited };
+            wanted.entry(slot).or_insert(fresh).names.insert(expression_for(family));
         }
     }
-    let grants: BTreeMap<_, _> =
-        wanted.iter().map(|(slot, (before, names))| (slot, granting(slot, before, names))).collect();
+    let grants: BTreeMap<&Slot, String> =
+        wanted.iter().filter_map(|(slot, wanted)| Some((slot, granting(slot, wanted)?))).collect();
+    for Slot { place, .. } in grants.keys().filter(|slot| slot.place.exchange.as_deref() == Some(SUBJECTS_EXCHANGE)) {
+        unlimited_in.remove(place.vhost.as_str());
+    }
 
-    let command = |(right, verdict): &(&Right<'_>, AccessDecision)| match slot(user, right, verdict) {
-        Some((slot, _)) => grants.get(&slot)?.clone(),
-        None => allowing(user, right, verdict),
+    let remedy = |(family, verdict): &(Family, AccessDecision)| {
+        let Some((slot, _)) = slot(user, &family.right, verdict) else { return by_acl(user, family, verdict) };
+        let resource = &family.right.resource;
+        if is_of_subjects(resource) && resource.key.is_none() && unlimited_in.contains(slot.place.vhost.as_str()) {
+            return Remedy { command: None, warning: Some(ALL_SUBJECTS) };
+        }
+        let command = grants.get(&slot).cloned();
+        let warning = match command {
+            None => Some(NO_EXPRESSION),
+            Some(_) if subject_of(resource) == Some(DEFAULT_INBOXES) => Some(SHARED_INBOXES),
+            Some(_) => None,
+        };
+        Remedy { command, warning }
     };
-    lacked.iter().map(command).collect()
+    lacked.iter().map(remedy).collect()
+}
+
+fn by_acl(user: &str, Family { right, rule }: &Family, verdict: &AccessDecision) -> Remedy {
+    match rule {
+        Rule::Prefix(_) if verdict.is_denial() => Remedy { command: None, warning: None },
+        Rule::Prefix(prefix) if prefix.is_empty() => Remedy { command: None, warning: Some(MADE_UP) },
+        Rule::Prefix(prefix) => {
+            let command = allowing(user, &right.operation.on(Resource::group(prefix)), verdict);
+            Remedy { command: command.map(|command| format!("{command} --prefix")), warning: None }
+        }
+        Rule::Name | Rule::Expression(_) => {
+            let command = allowing(user, right, verdict);
+            let is_doubtful = command.is_some() && matches!(Family::guessed(right).rule, Rule::Prefix(_));
+            Remedy { command, warning: is_doubtful.then_some(PERHAPS_MADE_UP) }
+        }
+    }
 }
 
 fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &AccessDecision) -> Option<String> {
@@ -59,7 +121,7 @@ fn slot<'a>(
     // Any one expression lets a user describe. That for writing lets it neither read nor delete.
     let operation = if *operation == Operation::Describe { Operation::Write } else { *operation };
     let before = match verdict {
-        AccessDecision::NoGrant => "",
+        AccessDecision::NoGrant | AccessDecision::NoTopicPermission { .. } => "",
         AccessDecision::NotGranted(grant) => grant.expressions().into_iter().find(|(of, _)| *of == operation)?.1,
         _ => return None,
     };
@@ -69,8 +131,8 @@ fn slot<'a>(
 }
 
 /// `None` if the expression would be too long, or leaves names out by a look-around, which takes no alternative.
-fn granting(Slot { place, operation }: &Slot, before: &str, names: &BTreeSet<String>) -> Option<String> {
-    let parts = Some(before).filter(|before| !before.is_empty()).into_iter().chain(names.iter().map(String::as_str));
+fn granting(Slot { place, operation }: &Slot, Wanted { before, names, unlimited }: &Wanted<'_>) -> Option<String> {
+    let parts = Some(*before).filter(|before| !before.is_empty()).into_iter().chain(names.iter().map(String::as_str));
     let expression = Vec::from_iter(parts).join("|");
     let trial = Grant { place: place.clone(), read: expression.clone(), ..Grant::default() };
     if expression.len() > EXPRESSION_BYTES_MAX || check_expressions(&trial).is_err() {
@@ -79,10 +141,15 @@ fn granting(Slot { place, operation }: &Slot, before: &str, names: &BTreeSet<Str
 
     let exchange = place.exchange.as_deref().map(|name| format!(" --exchange={}", quoted(name))).unwrap_or_default();
     let (user, vhost) = (quoted(&place.user), quoted(&place.vhost));
-    Some(format!("flotilla user grant {user} --vhost={vhost}{exchange} --{}={}", operation.word(), quoted(&expression)))
+    let kept = unlimited.map(|other| format!(" --{}={}", other.word(), quoted(Grant::EVERYTHING))).unwrap_or_default();
+    let gained = format!("--{}={}", operation.word(), quoted(&expression));
+    Some(format!("flotilla user grant {user} --vhost={vhost}{exchange} {gained}{kept}"))
 }
 
-fn exactly(resource: &Resource<'_>) -> String {
+fn expression_for(Family { right: Right { resource, .. }, rule }: &Family) -> String {
+    if let Rule::Expression(expression) = rule {
+        return expression.clone();
+    }
     let name = resource.key.as_ref().unwrap_or(&resource.name);
     let end = if resource.kind == Kind::Queue && name == GENERATED { "" } else { "$" };
     format!("^{}{end}", regex::escape(name))

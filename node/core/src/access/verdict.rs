@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::controller::security::Operation::{self, *};
 use model::controller::security::{Acl, Asker, CLUSTER_NAME, Grant, Kind, Right, Role, Rules, Security, User};
+use model::controller::topology::SUBJECTS_EXCHANGE;
 
 use super::Access;
 
@@ -21,6 +22,11 @@ pub enum AccessDecision {
     Unrestricted,
     NoAcl,
     NoGrant,
+    /// The user lacks the operation on `amq.nats`, and would gain all subjects with it. `other` is the operation that
+    /// the user has there, if any.
+    NoTopicPermission {
+        other: Option<Operation>,
+    },
     NoUser,
 }
 
@@ -33,7 +39,7 @@ impl AccessDecision {
         match self {
             Self::Role(_) | Self::Granted(_) | Self::Unrestricted => true,
             Self::Acl(acl) => !acl.is_deny,
-            Self::NotGranted(_) | Self::NoAcl | Self::NoGrant | Self::NoUser => false,
+            Self::NotGranted(_) | Self::NoAcl | Self::NoGrant | Self::NoTopicPermission { .. } | Self::NoUser => false,
         }
     }
 }
@@ -48,6 +54,7 @@ impl fmt::Display for AccessDecision {
             Self::Unrestricted => f.write_str("no rule forbids it"),
             Self::NoAcl => f.write_str("no ACL allows it"),
             Self::NoGrant => f.write_str("the user has no grant in this virtual host"),
+            Self::NoTopicPermission { .. } => f.write_str("no grant allows this subject"),
             Self::NoUser => f.write_str("the cluster has no such user"),
         }
     }
@@ -64,8 +71,11 @@ impl Access {
             (Kind::Vhost, _) => by_role(user, *operation, Kind::Vhost)
                 .or_else(|| grant(&resource.name, None).cloned().map(AccessDecision::Granted))
                 .unwrap_or(AccessDecision::NoGrant),
-            (Kind::Exchange, Some(key)) => grant(vhost, Some(&resource.name))
-                .map_or(AccessDecision::Unrestricted, |grant| self.by_grant(grant, *operation, key)),
+            (Kind::Exchange, Some(key)) => match grant(vhost, Some(&resource.name)) {
+                Some(grant) => self.by_grant(grant, *operation, key),
+                None if resource.name == SUBJECTS_EXCHANGE => self.on_all_subjects(grant(vhost, None), *operation),
+                None => AccessDecision::Unrestricted,
+            },
             (Kind::Queue | Kind::Exchange, _) => grant(vhost, None)
                 .map_or(AccessDecision::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name)),
             _ if user.has(Role::Admin) => AccessDecision::Role(Role::Admin),
@@ -77,6 +87,16 @@ impl Access {
                 .map(|acl| AccessDecision::Acl(acl.clone()))
                 .or_else(|| by_role(user, *operation, kind))
                 .unwrap_or(AccessDecision::NoAcl),
+        }
+    }
+
+    /// Without a topic permission a subject is as open as `amq.nats`, so that `acl missing` learns the subjects too.
+    fn on_all_subjects(&self, grant: Option<&Arc<Grant>>, operation: Operation) -> AccessDecision {
+        let has = |operation| grant.is_some_and(|grant| self.by_grant(grant, operation, SUBJECTS_EXCHANGE).allows());
+        if has(operation) {
+            AccessDecision::Unrestricted
+        } else {
+            AccessDecision::NoTopicPermission { other: [Read, Write].into_iter().find(|other| has(*other)) }
         }
     }
 

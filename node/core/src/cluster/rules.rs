@@ -1,6 +1,6 @@
 //! Closing a cluster, and explaining its rules: what clients lack, which rule decides, and which command helps.
 //! Invariant: a lack is judged anew whenever it is listed, so it leaves the list as soon as a rule allows it.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
 use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Resource, Right, SecurityChange};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSecured, SecuritySwitch};
-use crate::access::{AccessDecision, Caller, CheckedResource, Guarded, placed, remedies};
+use crate::access::{AccessDecision, Caller, CheckedResource, EXAMPLES, Family, Guarded, Remedy, placed, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{InsecureClient, Lack};
@@ -43,11 +43,15 @@ pub struct MissingRight {
     pub served: bool,
     /// The command that allows it; null if no single rule fits, or if it would lift a deny or give power over security.
     pub command: Option<String>,
+    /// What to know before running the command, or why there is none; mostly null.
+    pub warning: Option<String>,
     /// How often the client has asked; null for a client without a login.
     pub times: Option<u64>,
     /// When it last asked, in ms since 1970; null for a client without a login.
     pub last_ms: Option<i64>,
 }
+
+type Judged = (Family, AccessDecision);
 
 impl Cluster {
     /// What the door of a closed cluster answers, whether or not this one is closed.
@@ -69,7 +73,8 @@ impl Cluster {
         let allowed = is_lenient && place >= usual;
         let why =
             if allowed { format!("only until the cluster is strict, since {verdict}") } else { verdict.to_string() };
-        Decision { allowed, why, command: remedies(asker.user, &[(right, verdict)]).pop().flatten() }
+        let remedy = remedies(asker.user, &[(Family::alone(right), verdict)]).pop();
+        Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
     }
 
     /// What closing would refuse, or refuses, on all nodes.
@@ -107,22 +112,23 @@ impl Cluster {
         let judge = |lack: &Lack| {
             self.access().judge(image.security(), Asker { user, address: Some(lack.address) }, &lack.right)
         };
-        let mut open: Vec<_> = lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect();
+        let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
 
-        let allowable = open.iter().filter(|(_, verdict)| !verdict.is_denial());
-        let implied: BTreeSet<Right<'_>> = allowable.flat_map(|(lack, _)| implied_by(&lack.right)).collect();
-        open.retain(|(lack, verdict)| verdict.is_denial() || !implied.contains(&lack.right));
-        let (kept, judged): (Vec<_>, Vec<_>) =
-            open.into_iter().map(|(lack, verdict)| (lack, (&lack.right, verdict))).unzip();
+        let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
+        let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.right));
+        let implied: BTreeSet<Right<'static>> = implied.map(|right| right.owned()).collect();
+        open.retain(|(_, (family, verdict))| verdict.is_denial() || !implied.contains(&family.right));
+        let (kept, judged): (Vec<_>, Vec<_>) = open.into_iter().unzip();
 
-        let row = |((lack, (_, verdict)), command): ((&Lack, &(_, AccessDecision)), _)| MissingRight {
+        let row = |((lack, (family, verdict)), remedy): ((Lack, &Judged), Remedy)| MissingRight {
             user: user.to_owned(),
             address: lack.address.to_string(),
-            action: lack.right.to_string(),
+            action: family.right.to_string(),
             why: verdict.to_string(),
             denied: verdict.is_denial(),
             served: lack.is_served && self.access().switches().is_lenient(),
-            command,
+            command: remedy.command,
+            warning: remedy.warning.map(str::to_owned),
             times: Some(lack.times),
             last_ms: Some(lack.last_ms),
         };
@@ -201,6 +207,25 @@ impl Cluster {
     }
 }
 
+/// The latest lack of each family, with the times of all. What an ACL denies stays apart.
+fn by_family(mut open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
+    let mut examples = BTreeMap::<Family, usize>::new();
+    for (lack, _) in &open {
+        *examples.entry(Family::guessed(&lack.right)).or_default() += 1;
+    }
+
+    open.sort_by_key(|(lack, _)| lack.last_ms);
+    let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
+    for (lack, verdict) in open {
+        let guessed = Family::guessed(&lack.right);
+        let family = if examples[&guessed] >= EXAMPLES { guessed } else { Family::certain(&lack.right) };
+        let key = (family.clone(), verdict.is_denial());
+        let times = lack.times + families.get(&key).map_or(0, |(earlier, _)| earlier.times);
+        families.insert(key, (Lack { times, ..lack.clone() }, (family, verdict)));
+    }
+    families.into_values().collect()
+}
+
 /// The rights that come with the rule for `right`, so that they need no command of their own.
 fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>> {
     use Operation::*;
@@ -238,6 +263,7 @@ fn without_login(client: &InsecureClient) -> MissingRight {
         denied: false,
         served: false,
         command: None,
+        warning: None,
         times: None,
         last_ms: None,
     }

@@ -55,12 +55,13 @@ enum Member<'a> {
 
 impl Subjects {
     pub(super) fn route(&self, envelope: Envelope<'_>) -> RouteResult {
-        let is_closed = self.0.access.switches().authorization == Authorization::Closed;
+        let mode = self.0.access.switches().authorization;
+        let is_closed = mode == Authorization::Closed;
         let envelope = Envelope { stream: envelope.stream.filter(|_| is_closed), ..envelope };
         let stream = envelope.stream.map(|name| self.guard_of(envelope.vhost, name));
         let give = |local: &Local| {
             envelope.way != Route::NoEcho(local.session)
-                && (!is_closed || self.may_read(local, envelope.vhost, envelope.to))
+                && (mode == Authorization::Open || self.is_given(local, &envelope, mode))
                 && stream.as_deref().is_none_or(|stream| self.0.access.may(&local.caller, Operation::Read, stream))
                 && local.receiver.deliver(&envelope.message)
         };
@@ -127,6 +128,15 @@ impl Subjects {
         };
         let mut there = all.iter().filter(|members| members.nodes.contains_key(&node));
         there.any(|members| members.logins.get(&node).is_none_or(|logins| logins.iter().any(may_get)))
+    }
+
+    /// Lists a message that a closed cluster withholds, since the subscriber hears of no refusal.
+    fn is_given(&self, local: &Local, envelope: &Envelope<'_>, mode: Authorization) -> bool {
+        let is_given = self.may_read(local, envelope.vhost, envelope.to);
+        if !is_given || mode == Authorization::Watch {
+            self.0.access.note_withheld(&local.caller, envelope.vhost, &local.interest.subject, Some(envelope.to));
+        }
+        is_given
     }
 
     pub(super) fn may_read(&self, local: &Local, vhost: &str, subject: &str) -> bool {

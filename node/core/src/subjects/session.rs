@@ -195,6 +195,9 @@ impl SubjectSession {
         // A pattern is asked for with each message. A node of peer format 17 cannot do that for a member that it
         // draws elsewhere, so in a group the pattern needs what a binding does.
         let key = (group.is_some() || !subject::has_wildcard(subject)).then(|| subject::binding_key(subject));
+        if key.is_none() && self.access().switches().authorization != Authorization::Open {
+            self.access().note_withheld(&self.caller, &self.vhost, subject, None);
+        }
         self.authorize_key(Read, key.as_deref())?;
         let role = group.map_or(Role::Subscriber, |group| Role::Member(group.to_owned()));
         let interest = Arc::new(Interest { vhost: self.vhost.clone(), subject: subject.to_owned(), role });
@@ -208,7 +211,9 @@ impl SubjectSession {
             }
             state.own_bytes += interest.bytes();
             state.count_own(&interest, 1);
-            state.table.add(&interest, Local { id, session: self.id, caller: self.caller.clone(), receiver });
+            let local =
+                Local { id, session: self.id, caller: self.caller.clone(), interest: interest.clone(), receiver };
+            state.table.add(&interest, local);
             Ok(())
         })?;
         self.subjects.metrics.traffic.subjects.subscriptions.inc();

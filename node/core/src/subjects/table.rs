@@ -24,6 +24,7 @@ pub(super) struct Local {
     pub(super) id: u64,
     pub(super) session: u64,
     pub(super) caller: Arc<Caller>,
+    pub(super) interest: Arc<Interest>,
     pub(super) receiver: Arc<dyn Receiver>,
 }
 
