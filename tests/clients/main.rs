@@ -2,6 +2,7 @@
 //! One cluster at a time: two cores serve one cluster and one client well.
 
 mod closed;
+mod closing;
 mod messages;
 mod nats;
 mod order;

@@ -2,7 +2,8 @@
 // `clients streadway` (queues), or `clients failover kafka-go|franz-go --seconds N` while somebody else stops nodes; `clients reassign TOPIC 1,2,3`
 // moves replicas; `clients queue-kill` works with a queue while somebody else kills the nodes that lead it.
 // `clients go-redis` works with streams, `clients nats-go` with subjects, streams and buckets.
-// `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`.
+// `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`,
+// and `clients closing` serves `run --closing`.
 // Reads FLOTILLA_BOOTSTRAP, FLOTILLA_RF, FLOTILLA_RECORDS and FLOTILLA_LONG.
 
 package main
@@ -14,7 +15,7 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | login CLIENT | queue-kill | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | login CLIENT | closing | queue-kill | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
@@ -37,6 +38,8 @@ func main() {
 		os.Exit(queueKillCommand())
 	case "login":
 		loginCommand(os.Args[2])
+	case "closing":
+		closingCommand()
 	case "member":
 		os.Exit(memberCommand(os.Args[2:]))
 	case "failover":
