@@ -7,6 +7,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 use wire::compression::Compression;
 use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
+use wire::kafka::frame::MAX_FRAME_BYTES;
 
 use super::rules::Rules;
 use crate::base::message::{BATCH_BYTES_MAX, PROPERTIES, without_foreign_user_ids};
@@ -85,8 +86,8 @@ impl BatchValidator {
 
         if has_properties && let Some(user) = only_user_id {
             *batch = without_foreign_user_ids(batch, user)?;
-            // The producer may compress better than this node.
-            batch.check_size(rules.bytes_max)?;
+            // The producer may compress better than this node, which costs it no batch unless that doubles in size.
+            batch.check_size(rules.bytes_max.saturating_mul(2).min(MAX_FRAME_BYTES))?;
         }
 
         let header = batch.header();
@@ -176,6 +177,10 @@ mod tests {
     fn with_attributes(bits: u8) -> Bytes {
         let mut bytes = BytesMut::from(&batch(Compression::None)[..]);
         bytes[ATTRIBUTES + 1] |= bits;
+        with_crc(bytes)
+    }
+
+    fn with_crc(mut bytes: BytesMut) -> Bytes {
         let crc = crc32c::crc32c(&bytes[ATTRIBUTES..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         bytes.freeze()
@@ -228,6 +233,19 @@ mod tests {
             assert_eq!(check(&honest, Some("bob")).as_ptr(), honest.as_ptr(), "no copy");
             assert_eq!(check(&forged, None).as_ptr(), forged.as_ptr(), "no copy");
         }
+    }
+
+    #[test]
+    fn a_full_batch_may_grow_when_it_loses_a_user_id() {
+        // This node frames snappy in 20 bytes, which a producer may leave out.
+        let framed = claiming(Compression::Snappy, [Some("ann"), None, None]);
+        let mut raw = BytesMut::from(&framed[..batch::HEADER_BYTES]);
+        raw.extend_from_slice(&framed[batch::HEADER_BYTES + 20..]);
+        let bytes_max = raw.len();
+        raw[8..12].copy_from_slice(&u32::try_from(bytes_max - 12).unwrap().to_be_bytes());
+
+        let admitted = BatchValidator::new(0, 0).check(with_crc(raw), Rules { bytes_max, ..RULES }, Some("bob"));
+        assert!(admitted.unwrap().len() > bytes_max);
     }
 
     #[test]
