@@ -88,7 +88,9 @@ impl SubjectSession {
             return name.into();
         }
         let image = self.subjects.image();
-        image.topic_by_id(stream.queue().topic).map_or(name.into(), |topic| topic.name.clone().into())
+        let topic = image.topic_by_id(stream.queue().topic);
+        // The name of a log that was just deleted must not become another's, as `a b` would become `a_b`.
+        topic.map_or_else(|| topic_name(&self.vhost, name), |topic| topic.name.clone()).into()
     }
 
     pub fn listening(&self, stream: &StreamHandle) -> Result<BoundStream, StreamFailure> {
