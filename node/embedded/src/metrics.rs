@@ -84,7 +84,17 @@ impl QueueMetrics {
     }
 }
 
-/// The encoder writes a label's value as it is.
 fn labels(queue: &str) -> Labels {
-    vec![("queue", queue.replace('\\', "\\\\").replace('"', "\\\""))]
+    vec![("queue", queue.to_owned())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_escaped_once() {
+        let text = Metrics::default().encode(&[("a\"b\\c\n", 1)]);
+        assert!(text.contains(r#"depth{queue="a\"b\\c\n"} 1"#), "{text}");
+    }
 }
