@@ -93,6 +93,11 @@ impl Client {
         Self(Arc::new(Inner { seeds, credentials, links: Default::default(), view: Default::default() }))
     }
 
+    /// Whether the client has a password, or TLS and so perhaps a certificate.
+    pub fn may_log_in(&self) -> bool {
+        self.0.credentials.user.is_some() || self.0.credentials.tls.is_some()
+    }
+
     /// A new connection of its own, logged in.
     pub async fn open(&self, address: &str) -> Result<Opened, Error> {
         let opening = Box::pin(async {

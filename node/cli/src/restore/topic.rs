@@ -13,6 +13,7 @@ use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
+use node_core::base::message::{Content, PROPERTIES};
 use node_core::queues::StreamDeclaration;
 use node_core::seams::{Clock, SystemClock};
 use serde_json::json;
@@ -233,6 +234,7 @@ impl Target {
             target: self,
             batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
             bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
+            has_user_ids: false,
         };
 
         let mut records = 0;
@@ -243,6 +245,16 @@ impl Target {
             }
         }
         self.set_own_configs().await?;
+
+        // Kafka's protocol tells a client nothing of its roles.
+        if loader.has_user_ids && self.client.may_log_in() {
+            loader.bar.suspend(|| {
+                output::warn(
+                    "the backup has messages with a user_id; where logins are required, those of other users have \
+                     lost it, unless you have the role admin or the tag impersonator",
+                );
+            });
+        }
         Ok(records)
     }
 
@@ -272,6 +284,7 @@ struct Loader<'a> {
     target: &'a Target,
     batch_bytes_max: usize,
     bar: ProgressBar,
+    has_user_ids: bool,
 }
 
 impl Loader<'_> {
@@ -295,6 +308,7 @@ impl Loader<'_> {
                     let full = std::mem::replace(&mut open, BatchBuilder::new(batch.header().compression()?));
                     self.send(index, full).await?;
                 }
+                self.has_user_ids = self.has_user_ids || has_user_id(&record);
                 push(&mut open, record);
                 records += 1;
             }
@@ -321,6 +335,11 @@ impl Loader<'_> {
             }
         }
     }
+}
+
+fn has_user_id(record: &Record) -> bool {
+    record.headers.names().any(|name| name == PROPERTIES)
+        && Content::from_record(record.clone(), "").properties.read().user_id.is_some()
 }
 
 fn bytes_of(record: &Record) -> usize {
