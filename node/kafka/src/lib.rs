@@ -110,7 +110,7 @@ struct Client {
     /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
     refusals: parking_lot::Mutex<refusals::Refusals>,
-    /// Who is being served; `None` until a request has passed the login.
+    /// Who is being served; `None` until the client has logged in, or a request has passed without a login.
     served: parking_lot::Mutex<Option<Arc<Caller>>>,
     /// The number of changes of security at the last heartbeat of the consumer protocol.
     assigned_under: AtomicU64,

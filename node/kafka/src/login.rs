@@ -261,6 +261,7 @@ impl Login {
         self.session = Some(Session { mechanism, ends });
         self.caller = Arc::new(self.caller.as_principal(principal));
         self.registered.note_login(&self.caller, "");
+        *self.client.served.lock() = Some(self.caller.clone());
         self.visit = None;
     }
 }
