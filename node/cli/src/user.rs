@@ -157,6 +157,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
         Verb::Disconnect { name } => {
             let changed = post(address, &format!("{}/disconnect", path(&name)), &json!({})).await?;
+            let is_older = changed.status == 404 && changed.body.contains("no such page");
+            anyhow::ensure!(!is_older, "the node runs an older version: upgrade it, or remove the user with `user rm`");
             say(format, &changed.json()?, &format!("disconnected {name}"))?;
         }
         Verb::Role { name, role } => {
