@@ -56,10 +56,10 @@ impl Access {
         self.visit_as(caller, "", "")
     }
 
-    /// Like [`Self::visit`], and lists an anonymous caller with the `name` that it gave, unless that may be a secret:
-    /// a token comes without a `password`, and swapped fields have a user's name there.
+    /// Like [`Self::visit`], and lists an anonymous caller with the `name` that it gave, unless the `password` is
+    /// a user's name: the two may be swapped.
     pub fn visit_as(&self, caller: &Caller, name: &str, password: &str) -> InsecureClientGuard {
-        let is_shown = !name.is_empty() && !password.is_empty() && self.principal(password).is_none();
+        let is_shown = !name.is_empty() && self.principal(password).is_none();
         let name = match &caller.principal {
             Principal::Anonymous if is_shown => format!("\"{:.64}\" as ANONYMOUS", name.escape_debug().to_string()),
             principal => principal.to_string(),
