@@ -19,20 +19,15 @@ impl Access {
         refusal
     }
 
-    /// A client can choose `detail`. Strangers are counted apart, and without it, so that many of them do not crowd out
-    /// the lines about users.
+    /// A client can choose `detail`. Strangers are counted apart, so that many of them do not crowd out the lines
+    /// about users.
     pub(super) fn note_refusal(&self, caller: &Caller, reason: impl Display, detail: impl Display) {
         let Caller { principal, door, address, .. } = caller;
         self.metrics().health.refused.get_or_create(door).inc();
 
         let subject = format!("{} {} {principal} {reason}", door.listener, address.ip());
-        let Audit { of_strangers, of_users } = &self.0.audit;
-        let due = if principal.lacks_login() {
-            of_strangers.count(&subject)
-        } else {
-            of_users.count_by_detail(&subject, &detail.to_string())
-        };
-        if let Some(times) = due {
+        let lines = if principal.lacks_login() { &self.0.audit.of_strangers } else { &self.0.audit.of_users };
+        if let Some(times) = lines.count_by_detail(&subject, &detail.to_string()) {
             let reason = format!("{reason}{detail}");
             tracing::warn!(target: AUDIT, %principal, %address, door = door.listener, %reason, times, "refused");
         }
