@@ -64,7 +64,7 @@ impl Validity {
     }
 
     fn of_authority(authority: &Authority) -> Option<Self> {
-        let pem = Pem::parse(&authority.name, authority.certificate.as_bytes()).ok()?;
+        let pem = Pem::parse(&authority.name, authority.certificate.as_bytes());
         let certificate = pem.certificates().next()?;
         Self::of(&certificate, "the cluster's CA".to_owned()).ok()
     }

@@ -39,7 +39,7 @@ pub fn issue(authority: &Authority, names: &[String], valid_ms: Range<i64>) -> R
     let issuer = Issuer::new(authority_params(&authority.name), signing);
     let key = KeyPair::generate().map_err(unusable)?;
     let certificate = valid(params, valid_ms).signed_by(&key, &issuer).map_err(unusable)?;
-    let both = Pem::parse(&authority.name, [certificate.pem(), key.serialize_pem()].concat().as_bytes())?;
+    let both = Pem::parse(&authority.name, [certificate.pem(), key.serialize_pem()].concat().as_bytes());
     Identity::new(both.clone(), both)
 }
 

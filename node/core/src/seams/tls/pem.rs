@@ -1,5 +1,5 @@
 //! A PEM file (RFC 7468) as editors, shells and `cat` leave it.
-//! Invariant: a block that may be a certificate or a key is read, refused, or named in [`Pem::skipped`].
+//! Invariant: a block that may be a certificate or a key is read, or named in [`Pem::skipped`].
 //! Never: quotes the file, which may hold a key.
 
 use std::path::Path;
@@ -18,7 +18,7 @@ const UNRELATED: [&str; 4] = ["PARAMETERS", "PUBLIC KEY", "REQUEST", "CRL"];
 pub struct Pem {
     /// The path, as a command would name it.
     pub name: String,
-    /// A sentence for each block that cannot be used, and does not spoil the others.
+    /// A sentence for each block that cannot be used.
     pub skipped: Vec<String>,
     /// In DER.
     pub(super) certificates: Vec<Vec<u8>>,
@@ -34,16 +34,14 @@ struct Block {
 
 impl Pem {
     /// # Errors
-    /// `Unreadable` or `Broken`.
+    /// `Unreadable`.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = std::fs::read(path).map_err(|error| Error::Unreadable { path: path.to_owned(), error })?;
         let name = path.display().to_string();
-        Self::parse(&if name.contains(' ') { format!("'{name}'") } else { name }, &bytes)
+        Ok(Self::parse(&if name.contains(' ') { format!("'{name}'") } else { name }, &bytes))
     }
 
-    /// # Errors
-    /// `Broken`.
-    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, Error> {
+    pub fn parse(name: &str, bytes: &[u8]) -> Self {
         // Blocks are ASCII. This drops byte order marks and the zeros of UTF-16, also in files joined from several.
         let text: String = bytes.iter().copied().filter(|byte| (1..=127).contains(byte)).map(char::from).collect();
         let mut pem = Self { name: name.to_owned(), ..Self::default() };
@@ -51,58 +49,63 @@ impl Pem {
         for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\r', '\n'])) {
             // `cat` joins two markers where a file lacks its last line end.
             for part in line.replace("----------BEGIN", "-----\n-----BEGIN").lines() {
-                open = pem.take_line(open, number, part.trim())?;
+                open = pem.take_line(open, number, part.trim());
             }
         }
-        open.map_or(Ok(pem), |block| Err(broken(name, &block, "has no line END")))
+        if let Some(block) = open {
+            pem.skip(block.line, &format!("has no line END: {COPY_AGAIN}"));
+        }
+        pem
     }
 
     /// Returns the block that is open after the line.
-    fn take_line(&mut self, open: Option<Block>, number: usize, line: &str) -> Result<Option<Block>, Error> {
+    fn take_line(&mut self, open: Option<Block>, number: usize, line: &str) -> Option<Block> {
         if let Some(label) = line.strip_prefix("-----BEGIN ") {
             if let Some(block) = open {
                 self.skip(block.line, &format!("has no line END: {COPY_AGAIN}"));
             }
             let label = label.trim_end_matches(['-', ' ']).to_owned();
-            return Ok(Some(Block { line: number, label, body: String::new() }));
+            return Some(Block { line: number, label, body: String::new() });
         }
 
         match open {
-            Some(block) if line.starts_with("-----END ") => self.take_block(&block)?,
+            Some(block) if line.starts_with("-----END ") => self.take_block(&block),
             Some(mut block) => {
                 block.body.extend(line.split_whitespace());
-                return Ok(Some(block));
+                return Some(block);
             }
             None if line.contains("END CERTIFICATE") && !line.starts_with('#') => {
                 self.skip(number, &format!("has no line BEGIN: {COPY_AGAIN}"));
             }
             None => {}
         }
-        Ok(None)
+        None
     }
 
-    fn take_block(&mut self, block: &Block) -> Result<(), Error> {
-        let name = self.name.clone();
-        let base64 = block.body.trim_end_matches('=');
-        let decode = || STANDARD_NO_PAD.decode(base64).map_err(|_| broken(&name, block, "is not base64"));
+    fn take_block(&mut self, block: &Block) {
+        let der = STANDARD_NO_PAD.decode(block.body.trim_end_matches('='));
         match block.label.as_str() {
-            "CERTIFICATE" | "X509 CERTIFICATE" => match decode()? {
-                der if Certificate::read(&der).is_some() => self.certificates.push(der),
+            "CERTIFICATE" | "X509 CERTIFICATE" => match der {
+                Ok(der) if Certificate::read(&der).is_some() => self.certificates.push(der),
                 _ => self.skip(block.line, &format!("is no whole certificate: {COPY_AGAIN}")),
             },
             label if label == "ENCRYPTED PRIVATE KEY" || block.body.starts_with("Proc-Type:4,ENCRYPTED") => {
                 self.has_encrypted_key = true;
             }
-            "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => {
-                self.key.get_or_insert(decode()?);
-            }
+            "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => match der {
+                Ok(der) => self.key = self.key.take().or(Some(der)),
+                Err(_) => {
+                    self.skip(block.line, "is no whole key: copy it again; `openssl pkey -in ORIGINAL` prints one");
+                }
+            },
             "PKCS7" => {
-                self.skip(block.line, &format!("is PKCS #7: `openssl pkcs7 -print_certs -in {name}` converts it"));
+                let name = &self.name;
+                let why = format!("is PKCS #7: `openssl pkcs7 -print_certs -in {name}` converts it");
+                self.skip(block.line, &why);
             }
             label if UNRELATED.iter().any(|end| label.ends_with(end)) => {}
             _ => self.skip(block.line, "has an unknown label: `openssl x509` converts a TRUSTED CERTIFICATE"),
         }
-        Ok(())
     }
 
     fn skip(&mut self, line: usize, why: &str) {
@@ -128,16 +131,12 @@ impl Pem {
     /// The first private key, in DER.
     ///
     /// # Errors
-    /// `EncryptedKey` or `NoKey`.
+    /// `EncryptedKey`, `NoKey`, or what was skipped in a file without a key.
     pub fn key(&self) -> Result<&[u8], Error> {
         match &self.key {
             Some(key) => Ok(key),
             None if self.has_encrypted_key => Err(Error::EncryptedKey(self.name.clone())),
-            None => Err(Error::NoKey(self.name.clone())),
+            None => Err(self.skipped.first().cloned().map_or_else(|| Error::NoKey(self.name.clone()), Error::Broken)),
         }
     }
-}
-
-fn broken(name: &str, block: &Block, why: &str) -> Error {
-    Error::Broken(format!("{name}, line {}: the block {why}: {COPY_AGAIN}", block.line))
 }

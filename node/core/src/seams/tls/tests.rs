@@ -25,7 +25,7 @@ fn certificate() -> String {
 }
 
 fn parse(text: &str) -> Pem {
-    Pem::parse("a.pem", text.as_bytes()).unwrap()
+    Pem::parse("a.pem", text.as_bytes())
 }
 
 fn identity(text: &str) -> Result<Identity, String> {
@@ -49,7 +49,7 @@ fn every_way_to_save_and_join_files_gives_the_same_certificates() {
     assert_eq!(expected.certificates().count(), 2);
     for (first, save_first) in forms.iter().enumerate() {
         for (second, save_second) in forms.iter().enumerate() {
-            let joined = Pem::parse("a.pem", &[save_first(&one), save_second(&two)].concat()).unwrap();
+            let joined = Pem::parse("a.pem", &[save_first(&one), save_second(&two)].concat());
             assert!(joined == expected, "forms {first} and {second}");
         }
     }
@@ -61,11 +61,13 @@ fn a_damaged_block_is_named_whichever_line_it_lacks() {
     for lost in 0..whole.lines().count() {
         let mut lines: Vec<&str> = whole.lines().collect();
         lines.remove(lost);
-        let said = match Pem::parse("a.pem", format!("{}\n{whole}", lines.join("\n")).as_bytes()) {
-            Ok(read) => ca_warnings(&read).concat(),
-            Err(error) => error.to_string(),
-        };
-        assert!(said.starts_with("a.pem, line "), "line {lost}: {said}");
+        let damaged = lines.join("\n");
+        for text in [format!("{damaged}\n{whole}"), format!("{whole}{damaged}")] {
+            let read = parse(&text);
+            let said = ca_warnings(&read).concat();
+            assert!(said.starts_with("a.pem, line "), "line {lost}: {said}");
+            assert_eq!(read.certificates, parse(&whole).certificates, "line {lost}");
+        }
     }
 }
 
