@@ -33,13 +33,11 @@ fn issue(site: &Site, name: &str, options: &str) -> PathBuf {
     site.path(name)
 }
 
-/// Makes the certificate in `node.pem` one that ended yesterday.
-fn expire(site: &Site) {
+/// A self-signed certificate that ended yesterday, for the key in the file `key`.
+fn expired(site: &Site, name: &str, key: &str) -> String {
     let mut openssl = Command::new("openssl");
-    openssl.args("x509 -new -subj /CN=node -key node.pem -days -1".split(' ')).current_dir(site.path(""));
-    let expired = String::from_utf8(harness::feed(&mut openssl, "").stdout).expect("PEM");
-    site.write("issued", &[private_key(&site.read("node.pem")), expired].join("\n"));
-    std::fs::rename(site.path("issued"), site.path("node.pem")).expect("node.pem");
+    openssl.args(format!("x509 -new -subj /CN={name} -key {key} -days -1").split(' ')).current_dir(site.path(""));
+    String::from_utf8(harness::feed(&mut openssl, "").stdout).expect("PEM")
 }
 
 /// Starts a node whose certificate and key are in `node.pem`, signed by `own-ca.pem` for 40 days.
@@ -52,7 +50,7 @@ pub fn start_with_own_certificate(site: &mut Site) -> PathBuf {
     ca
 }
 
-fn days_left(site: &Site, who: &Who, certificate: &str) -> u32 {
+fn days_left(site: &Site, who: &Who, certificate: &str) -> i64 {
     let metrics = site.get(who, "/metrics").expect(200).body;
     let name = format!("flotilla_certificate_days_left{{certificate=\"{certificate}\"}} ");
     metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).expect(&name)
@@ -99,7 +97,9 @@ fn new_certificate_files_are_used_without_a_restart_and_broken_ones_are_not() {
 fn an_expired_certificate_replaces_no_valid_one_and_is_a_finding_after_a_start() {
     let mut site = Site::new(&[]);
     let encrypted = Who::default().trusting(&start_with_own_certificate(&mut site));
-    expire(&site);
+    let valid = site.read("node.pem");
+    site.write("issued", &[private_key(&valid), expired(&site, "node", "node.pem")].join("\n"));
+    std::fs::rename(site.path("issued"), site.path("node.pem")).unwrap();
     until("the new file is refused", || site.node().said(0).contains("node.pem expired at"));
     site.get(&encrypted, "/livez").expect(200);
     site.ok("cluster health");
@@ -108,6 +108,12 @@ fn an_expired_certificate_replaces_no_valid_one_and_is_a_finding_after_a_start()
     assert_has(&site.fails("cluster health"), "TLS clients refuse node 1");
     let metrics = site.get(&Who::default(), "/metrics").body;
     assert_has(&metrics, "flotilla_findings{kind=\"certificate_invalid\",severity=\"problem\"} 1");
+
+    // Clients have a newer root than the file.
+    site.write("node.pem", &[valid, expired(&site, "ca", "own-ca.pem")].concat());
+    site.restart();
+    site.ok("cluster health");
+    assert!(days_left(&site, &Who::default(), "issuer") < 0);
 }
 
 #[test]

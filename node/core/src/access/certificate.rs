@@ -42,8 +42,11 @@ struct Shown {
     /// The name of the cluster's CA, if that has signed the certificate.
     issuer: Option<String>,
     own: Validity,
-    /// The other certificates of the file, or the cluster's CA.
-    issuers: Vec<Validity>,
+    /// The versions of the certificate that has signed `own`, if every client needs one of them. A client may have a
+    /// newer root than the file, or another path from further up.
+    signers: Vec<Validity>,
+    /// The first end among the other certificates of the file.
+    others_end: Option<DateTime>,
 }
 
 /// When a certificate is valid, in UTC.
@@ -118,7 +121,7 @@ impl State {
         }
 
         let (Some(new), Some(old)) = (&self.shown, &old.shown) else { return Ok(()) };
-        // Clients may not need an issuer that has expired, so the old chain may serve in spite of one.
+        // Clients that trust the signer itself may take the old chain although the signer has expired.
         let fault = match old.fault(now_ms) {
             None => new.fault(now_ms),
             Some(_) if old.own.fault(now_ms).is_none() => new.own.fault(now_ms),
@@ -134,18 +137,26 @@ impl Shown {
         let file = &identity.chain().name;
         let mut chain = identity.chain().certificates();
         let own = chain.next().ok_or_else(|| tls::Error::NoCertificate(file.clone()))?;
-        let own = Validity::of(&own, format!("the certificate in {file}"))?;
 
-        let mut issuers = Vec::from_iter(authority.and_then(Validity::of_authority));
-        for issuer in chain {
-            let subject = issuer.subject().unwrap_or_default();
-            issuers.push(Validity::of(&issuer, format!("the issuer {subject:?} in {file}"))?);
+        let mut signers = Vec::from_iter(authority.and_then(Validity::of_authority));
+        let mut ends = Vec::new();
+        for other in chain {
+            let subject = other.subject().unwrap_or_default();
+            let Ok(validity) = Validity::of(&other, format!("the issuer {subject:?} in {file}")) else { continue };
+            ends.push(validity.ends);
+            if own.names_as_issuer(&other) && !other.names_as_issuer(&other) {
+                signers.push(validity);
+            }
         }
-        Ok(Self { server, issuer: authority.map(|authority| authority.name.clone()), own, issuers })
+
+        let own = Validity::of(&own, format!("the certificate in {file}"))?;
+        let issuer = authority.map(|authority| authority.name.clone());
+        Ok(Self { server, issuer, own, signers, others_end: ends.into_iter().min() })
     }
 
     fn fault(&self, now_ms: i64) -> Option<String> {
-        self.own.fault(now_ms).or_else(|| self.issuers.iter().find_map(|issuer| issuer.fault(now_ms)))
+        let of_each_signer: Option<Vec<_>> = self.signers.iter().map(|signer| signer.fault(now_ms)).collect();
+        self.own.fault(now_ms).or_else(|| of_each_signer?.pop())
     }
 }
 
@@ -232,8 +243,7 @@ impl Access {
         let ca = self.image().security().authority.as_ref().and_then(Validity::of_authority).map(|ca| ca.ends);
         let state = self.0.certificate.state.lock();
         let node = state.shown.as_ref().map(|shown| shown.own.ends);
-        let of_files = state.shown.iter().filter(|shown| shown.issuer.is_none());
-        let issuer = of_files.flat_map(|shown| &shown.issuers).map(|issuer| issuer.ends).min();
+        let issuer = state.shown.as_ref().and_then(|shown| shown.others_end);
 
         let gauges = &self.metrics().health.days_left;
         for (certificate, ends) in [("node", node), ("issuer", issuer), ("ca", ca)] {

@@ -44,7 +44,7 @@ pub enum Finding {
     LinkCut { nodes: [u32; 2] },
     /// Two nodes tell clients the same address.
     SharedAddress { nodes: [u32; 2], address: String },
-    /// A node shows a certificate that has expired or is not valid yet, or one of whose issuers is so.
+    /// A node shows a certificate that has expired or is not valid yet, or whose signer is so.
     CertificateInvalid { node: u32, reason: String },
     /// A node runs and does not serve.
     NodeUnready { node: u32, reason: String },
@@ -222,8 +222,7 @@ impl Finding {
             Self::LinkCut { .. } => "Check the network between their peer ports.",
             Self::SharedAddress { .. } => "Give each node an address of its own under `advertise`.",
             Self::CertificateInvalid { .. } => {
-                "Renew the files of `tls.certificate` and `tls.key`, and take out issuers that have expired. \
-                 `flotilla tls rotate` replaces the cluster's CA."
+                "Renew the files of `tls.certificate` and `tls.key`. `flotilla tls rotate` replaces the cluster's CA."
             }
             Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
             Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
