@@ -3,7 +3,7 @@
 use harness::nats::{Message, Nats};
 use model::controller::security::Operation::{self, AlterConfigs, Delete, Write};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, Resource, SecurityChange, USER_TYPE};
-use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec};
+use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec, topic_name};
 use model::exchange::{Binding, Destination};
 use node::access::{Caller, Principal, Read};
 use node::cluster::{FeatureChange, NotSecured};
@@ -185,7 +185,7 @@ async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
     let rooms = node.rooms();
     let streams_of = |vhost| acl(Operation::All, Kind::Vhost, vhost);
     secure(&node, SecurityChange::AddStreamsAcl(streams_of("shop"))).await;
-    let may_read = |resource| rooms.cluster.decide(BOB, Operation::Read, resource).allowed;
+    let may_read = |resource: Resource<'_>| rooms.cluster.decide(BOB, Operation::Read, resource).allowed;
 
     for (vhost, is_given) in [("shop", true), ("shop-eu", false)] {
         rooms.queues.add_vhost(&Caller::owner(), vhost).await.unwrap();
@@ -198,6 +198,7 @@ async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
         assert_eq!(may_read(Resource::topic("orders").in_vhost(vhost)), is_given);
     }
     assert!(may_read(Resource::queue("shop", "orders")));
+    assert!(may_read(Resource::topic(&topic_name("shop", "orders")).in_vhost("shop")));
     assert!(!may_read(Resource::group("billing")) && !may_read(Resource::topic(KEY)));
 
     rooms.queues.declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await.unwrap();

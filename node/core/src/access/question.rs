@@ -24,6 +24,7 @@ impl Guarded for CheckedResource<'_> {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let resource: &Resource<'a> = &self.0;
         let vhost = self.vhost();
+        let is_topic = image.topic(&resource.name).is_some();
         match (resource.kind, self.log(image)) {
             (Kind::Queue, log) if operation == Operation::Write => {
                 let mut rights = vec![operation.on(Resource::exchange(vhost, ""))];
@@ -31,12 +32,13 @@ impl Guarded for CheckedResource<'_> {
                 rights
             }
             (Kind::Queue, Some(queue)) => queue.rights(operation, image),
-            (Kind::Topic, Some(queue)) => on_log(queue, operation, image),
+            // In `/`, a queue may lie apart from a topic of its name.
+            (Kind::Topic, Some(queue)) if vhost != DEFAULT_VHOST || !is_topic => on_log(queue, operation, image),
             // Nothing tells that such a name is meant for a stream, so the answer is Kafka's.
-            (Kind::Topic, None) | (Kind::Group, _) if vhost == DEFAULT_VHOST => {
+            (Kind::Topic | Kind::Group, _) if vhost == DEFAULT_VHOST => {
                 vec![operation.on(Resource { vhost: None, ..resource.clone() })]
             }
-            (Kind::Topic, None) => {
+            (Kind::Topic, None) if !is_topic => {
                 vec![operation.on(Resource { name: topic_name(vhost, &resource.name).into(), ..resource.clone() })]
             }
             _ => vec![operation.on(Resource { key: None, ..resource.clone() }), operation.on(resource.clone())],
