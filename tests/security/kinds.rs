@@ -112,7 +112,7 @@ impl Log {
 
     /// Whether `acl check` allows it, for each of [`USERS`].
     fn check(&self, site: &Site, question: &str) -> Vec<bool> {
-        let query = self.fill(&question.replace(" --", "&kind=").replace(' ', "&name="));
+        let query = self.fill(&question.replace(" --key ", "&key=").replace(" --", "&kind=").replace(' ', "&name="));
         let path = |user| format!("/v1/acls/check?user={user}&vhost={}&operation={query}", self.vhost);
         let calls = USERS.map(|user| Call::new("GET", &path(user), ""));
         let answers = Who::token(&site.token()).call_all(site.node().admin(), &calls);

@@ -22,7 +22,7 @@ use crate::named::is_default;
 pub use acl::{ANY, Acl, Asker, USER_TYPE};
 pub use change::{Presence, SecurityChange, UserChange};
 pub use grant::{Grant, GrantPlace};
-pub use right::{CLUSTER_NAME, Kind, Operation, Resource, Right};
+pub use right::{CLUSTER_NAME, DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
 pub use rules::Rules;
 pub use user::{Algorithm, Password, Role, SaltedHash, ScramKeys, User, check_user_name};
 

@@ -73,7 +73,7 @@ pub struct Question {
     name: Option<String>,
     /// The virtual host of a queue, of an exchange, or of a stream that is asked for as a topic. The default is `/`.
     vhost: Option<String>,
-    /// A routing key of a topic exchange.
+    /// A routing key of the exchange. With `write`, the logs that it leads to count too.
     key: Option<String>,
     /// The client's IP address. Without one, only the ACLs for every host count.
     #[param(value_type = Option<String>)]

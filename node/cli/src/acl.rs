@@ -124,13 +124,13 @@ struct Question {
     /// The cluster
     #[arg(long)]
     cluster: bool,
-    /// A queue, or any other log through AMQP: configure deletes it, write publishes to it, read consumes it
+    /// A queue, or any other log through AMQP: configure deletes it, write binds it, read consumes it
     #[arg(long)]
     queue: Option<String>,
     /// An exchange; the default one is amq.default
     #[arg(long)]
     exchange: Option<String>,
-    /// A routing key of that exchange
+    /// A routing key of that exchange; with write, the logs that it leads to count too
     #[arg(long, requires = "exchange")]
     key: Option<String>,
     /// The virtual host of the queue, the exchange or the stream

@@ -116,6 +116,9 @@ async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches()
         let wanted = json!({"name": "policy", "pattern": "^ledger", "definition": definition});
         is_served(queues.set_policy(&bob, serde_json::from_value(wanted).unwrap()).await)
     };
+    let may_write_to = |resource: Resource<'_>| node.rooms().cluster.decide(BOB, Write, resource).allowed;
+    assert!(may_write_to(Resource::exchange("/", "books").with_key("other")));
+    assert!(!may_write_to(Resource::exchange("/", "books").with_key("sums")));
     assert!(declares("books", Some("other")).await && declares("empty", None).await);
 
     for may_write in [false, true] {

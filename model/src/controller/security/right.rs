@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the cluster in Kafka's ACLs.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The name of the default exchange in RabbitMQ's permissions.
-const DEFAULT_EXCHANGE: &str = "amq.default";
+pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// Defines an enum whose variants have a word, for people and JSON, and Kafka's code if Kafka knows them.
 macro_rules! words {
