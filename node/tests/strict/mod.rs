@@ -210,6 +210,12 @@ async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
     assert!(may_read(Resource::topic(KEY)) && may_read(Resource::topic("later")));
     assert!(!may_read(Resource::topic("jobs")) && !may_read(Resource::topic("absent")));
 
+    let mut client = nats_of_bob(&node, "shop");
+    let ephemeral = json!({"config": {"inactive_threshold": 3_600_000_000_000_i64}});
+    assert!(is_answered(&mut client, "CONSUMER.CREATE.orders.own", &ephemeral));
+    secure(&node, SecurityChange::AddStreamsAcl(Acl { is_deny: true, ..acl(Delete, Kind::Vhost, "shop") })).await;
+    assert!(!is_answered(&mut client, "CONSUMER.DELETE.orders.own", &json!({})));
+
     secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Topic, ANY))).await;
     secure(&node, SecurityChange::AddStreamsAcl(Acl { is_deny: true, ..streams_of("shop") })).await;
     assert!(!may_read(Resource::queue("shop", "orders")));

@@ -5,8 +5,12 @@ use model::controller::security::{Asker, Authorization, Operation, Resource};
 use model::stream::{Ephemeral, NamedCursorView, Receipt, RetentionPolicy};
 
 use super::{StreamFailure, SubjectSession};
-use crate::access::{AccessDecision, Action, Describe, Forbidden, Permit, Read};
+use crate::access::{AccessDecision, Action, Describe, Forbidden, Permit, Read, on_stream};
 use crate::cursors::{NamedCursor, StreamHandle};
+
+fn group_of(cursor: &NamedCursor) -> Resource<'_> {
+    on_stream(Resource::group(&cursor.name), cursor.stream.queue())
+}
 
 impl SubjectSession {
     /// The name of the cluster's user that the client has logged in as.
@@ -62,7 +66,7 @@ impl SubjectSession {
     }
 
     fn on_group(&self, operation: Operation, cursor: &NamedCursor) -> AccessDecision {
-        self.access().decision(&self.caller, &operation.on(Resource::group(&cursor.name)))
+        self.access().decision(&self.caller, &operation.on(group_of(cursor)))
     }
 
     /// An existing cursor as its leader describes it. The permit is for that cursor, not for a later one of its name.
@@ -94,7 +98,7 @@ impl SubjectSession {
 
         let maker = Asker { user: &maker, address: None };
         matches!(self.on_group(Operation::Read, cursor), AccessDecision::Acl(acl) if !acl.is_deny)
-            && !self.access().would_allow(maker, Operation::Read, &Resource::group(&cursor.name))
+            && !self.access().would_allow(maker, Operation::Read, &group_of(cursor))
     }
 
     /// Returns once the receipts are committed. A receipt names no generation, so those for a reader that needs no
