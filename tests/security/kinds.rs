@@ -89,6 +89,15 @@ fn each_door_and_acl_check_guard_each_kind_of_log_as_the_table_says() {
     // The table asks the route, which is faster than the command.
     assert_has(&site.as_owner("acl check both read --queue SALES --vhost shop"), "allowed: ");
     assert_has(&site.fails(&format!("acl check grant read --queue SALES --vhost shop {OWNER}")), "refused: ");
+
+    let rule = "none read --streams-of shop";
+    let is_served = || send_as(&site, "none", "redis XRANGE queue-SALES-f56a0ca697a2c443 - +").is_served;
+    site.as_owner(&format!("acl allow {rule}"));
+    assert_has(&site.as_owner("acl ls none"), "streams-of");
+    assert_has(&site.as_owner("acl check none read --topic SALES --vhost shop"), "the streams of vhost 'shop'");
+    assert!(is_served());
+    site.as_owner(&format!("acl rm {rule}"));
+    assert!(!is_served());
 }
 
 impl Log {
