@@ -58,12 +58,14 @@ fn the_script_allows_new_inboxes_and_ids_and_no_subject_that_was_not_used() {
         let inbox = format!("_INBOX.bob.{}", nuid(number));
         bob.subscribe(&inbox);
         bob.publish(&Message::new(&format!("orders.{number}"), "x").replying_to(&inbox));
-        bob.publish(&Message::new(&format!("users.{}", "a".repeat(number + 1)), "x"));
+    }
+    for sensor in ["sensor.1", "sensor.2", "sensor.3"] {
+        bob.subscribe(sensor);
     }
     bob.flush().unwrap();
 
     let script = site.as_owner("acl missing");
-    assert_eq!(script.matches("# bob from").count(), 6, "{script}");
+    assert_eq!(script.matches("# bob from").count(), 8, "{script}");
     assert_eq!(script.matches("# Warning: this rule covers the inboxes of all clients").count(), 1, "{script}");
     assert_has(&script, "asks to read topic 'jobs.*'");
     assert_has(&script, "asks to read topic 'alerts.>'");
@@ -71,15 +73,35 @@ fn the_script_allows_new_inboxes_and_ids_and_no_subject_that_was_not_used() {
     site.as_owner("acl mode closed");
 
     let [own, other, default] = ["_INBOX.bob", "_INBOX.bob.eu", "_INBOX"].map(|to| format!("{to}.{}", nuid(999)));
-    let all = [own.as_str(), other.as_str(), default.as_str(), "orders.7", "jobs.b", "alerts.a.b", "secret"];
+    let all = [own.as_str(), other.as_str(), default.as_str(), "orders.7", "jobs.b", "alerts.a.b", "sensor.4"];
     assert_eq!(heard(&site, &mut early, &all), ["jobs.b"]);
     assert_eq!(heard(&site, &mut subscriber(&site, "worker", ">"), &all), ["jobs.b"]);
     assert_eq!(heard(&site, &mut subscriber(&site, "bob", ">"), &all), [own.as_str()]);
     assert_eq!(heard(&site, &mut subscriber(&site, "cat", ">"), &all), [all[0], all[1], all[2], "alerts.a.b"]);
-    publish(&mut bob, &["orders.1000", "users.zoe", own.as_str()]).unwrap();
+    publish(&mut bob, &["orders.1000", own.as_str()]).unwrap();
     assert_has(&publish(&mut bob, &["orders.all"]).unwrap_err(), "Permissions Violation");
     publish(&mut early, &["anything"]).unwrap();
     assert_has(&site.as_owner("acl missing"), "worker from 127.0.0.1 asks to read topic '>'");
+}
+
+#[test]
+fn the_script_neither_gives_nor_takes_the_reading_of_all_subjects() {
+    let site = with_users(&["idle", "sender", "reader"]);
+    site.as_owner(r"user grant reader --read ^amq\.nats$");
+    site.as_owner("acl mode watch");
+    enter(site.node(), "idle").unwrap();
+    for user in ["sender", "reader"] {
+        publish(&mut enter(site.node(), user).unwrap(), &["news"]).unwrap();
+    }
+    run_in_a_shell(&site, &site.as_owner("acl missing"));
+    site.as_owner("acl mode closed");
+
+    for user in ["idle", "sender"] {
+        let mut client = enter(site.node(), user).unwrap();
+        client.subscribe(">");
+        assert_has(&client.flush().unwrap_err(), "Permissions Violation");
+    }
+    assert_eq!(heard(&site, &mut subscriber(&site, "reader", ">"), &["secret"]), ["secret"]);
 }
 
 #[test]
@@ -96,7 +118,7 @@ fn a_refusal_in_a_closed_cluster_gives_a_script_for_that_subject_alone() {
 }
 
 #[test]
-fn consumers_with_made_up_names_get_a_prefix_or_a_reason() {
+fn consumers_with_made_up_names_get_a_reason_and_no_rule() {
     let site = with_users(&["bob"]);
     let mut bob = enter(site.node(), "bob").unwrap();
     bob.ask("STREAM.CREATE.JOBS", &json!({"name": "JOBS", "subjects": ["jobs"]}));
@@ -109,15 +131,14 @@ fn consumers_with_made_up_names_get_a_prefix_or_a_reason() {
     assert_eq!(script.matches("asks to read group").count(), 2, "{script}");
     assert_has(&script, "# Warning: the client makes these names up");
     run_in_a_shell(&site, &script);
-    site.as_owner(&format!("acl check bob read --group crew_{}", nuid(4)));
-    site.fails(&format!("acl check bob read --group billing {OWNER}"));
+    site.fails(&format!("acl check bob read --group crew_billing {OWNER}"));
 }
 
 #[test]
 fn the_recipe_of_the_manual_keeps_bob_out_of_the_inbox_of_bob_eu() {
     let manual = std::fs::read_to_string(repository().join("docs/permissions.md")).unwrap();
     let recipe = manual.split("```").find_map(|block| block.strip_prefix("sh").filter(|it| it.contains("_INBOX")));
-    let users = ["bob", "bob.eu", "bob.europe"];
+    let users = ["bob", "bob.eu", "bob.x7GkP2mQvR9sLw4ZbN1cYd"];
     let site = with_users(&users);
     for user in users {
         run_in_a_shell(&site, &recipe.expect("the recipe").replace("billing", user));
@@ -125,7 +146,7 @@ fn the_recipe_of_the_manual_keeps_bob_out_of_the_inbox_of_bob_eu() {
     site.as_owner("acl mode closed");
 
     let inboxes =
-        |user: &str| [nuid(1), nuid(1) + ".7", "a1B2c3.Zz9Yy8".into()].map(|end| format!("_INBOX.{user}.{end}"));
+        |user: &str| [nuid(1), nuid(1) + ".7", "a1B2c3.Zz9Yy8".into()].map(|end| format!("_INBOX.{user}:.{end}"));
     let all: Vec<String> = users.into_iter().flat_map(inboxes).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     for user in users {

@@ -42,7 +42,7 @@ use crate::seams::tls;
 pub use authorize::Forbidden;
 pub use caller::{Caller, Principal};
 pub use expressions::check_expressions;
-pub(crate) use family::{EXAMPLES, Family};
+pub(crate) use family::Family;
 pub use insecure_clients::InsecureClientGuard;
 pub use login::{PasswordSource, ScramExchange};
 pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, placed};

@@ -1,23 +1,24 @@
 //! Names that clients make up anew, such as inboxes. A family of them is one entry of `acl missing`, and has one rule.
-//! Invariant: a family's rule allows each of its names. NATS' clients are known by the forms that their libraries make.
+//! Invariant: a family's rule allows each of its names, and a short id never widens what a user may read.
 use model::controller::security::{Kind, Operation, Resource, Right};
 use model::controller::topology::{GENERATED, SUBJECTS_EXCHANGE};
 use model::limits::NAME_BYTES_MAX;
 use model::subject::{ONE, REST};
 
-/// So many names of one form show that they are ids, and not a few fixed names.
-pub const EXAMPLES: usize = 3;
-
-const DEFAULT_INBOX: &str = "_INBOX";
+const INBOX: &str = "_INBOX";
 /// The shown name of all inboxes that have no prefix of their own.
 pub(super) const DEFAULT_INBOXES: &str = "_INBOX.>";
-/// What follows an inbox's prefix: a NUID, or the two short words of nats.go's asynchronous publishes. With anything
-/// wider, the prefix `_INBOX.bob` would cover `_INBOX.bob.eu`.
-const INBOX: &str = r"([^.]{22}(\.|$)|[^.]{6}\.([^.]{6}|\*)$)";
-const NUID_BYTES: usize = 22;
+/// Shown in the place of a made-up word.
+const ID: &str = "ID";
+
+const AFTER_PREFIX: &str = r"[0-9A-Za-z]{22}(\.|$)";
+/// Also the two short words of nats.go's asynchronous publishes. With anything wider, the prefix `_INBOX.bob` would
+/// cover `_INBOX.bob.eu`.
+const AFTER_INBOX: &str = r"([0-9A-Za-z]{22}(\.|$)|[^.]{6}\.([^.]{6}|\*)$)";
 /// Without `#`, which as a binding key would stand for many words.
 const ANY_WORD: &str = "[^.#]+";
-const WORD_WITH_DIGIT: &str = "[^.]*[0-9][^.]*";
+const NUMBER: &str = "[0-9]+";
+const LONG_HEX: &str = "[0-9A-Fa-f-]{16,}";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Family {
@@ -29,10 +30,10 @@ pub struct Family {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rule {
     Name,
-    /// The groups that begin so. The text is empty where their names have nothing in common.
-    Prefix(String),
     /// The subjects that match.
     Expression(String),
+    /// None fits groups with made-up names: an ACL's prefix would cover other users' durable consumers too.
+    MadeUpGroup,
 }
 
 impl Family {
@@ -40,30 +41,20 @@ impl Family {
         Self { right: right.owned(), rule: Rule::Name }
     }
 
-    /// The family that one name is enough to show.
-    pub fn certain(right: &Right<'_>) -> Self {
-        Self::of(right, false)
-    }
-
-    /// The family of the name, if [`EXAMPLES`] of its names are asked for.
-    pub fn guessed(right: &Right<'_>) -> Self {
-        Self::of(right, true)
-    }
-
-    fn of(right: &Right<'_>, guesses: bool) -> Self {
+    pub fn of(right: &Right<'_>) -> Self {
         let mut family = Self::alone(right);
         let Resource { kind, name, .. } = &right.resource;
         if let Some(subject) = subject_of(&right.resource).filter(|subject| subject.len() <= NAME_BYTES_MAX) {
-            let (shown, expression) = of_subject(subject, right.operation, guesses);
+            let (shown, expression) = of_subject(subject, right.operation);
             family.right.resource.key = Some(shown.into());
             family.rule = Rule::Expression(expression);
         } else if *kind == Kind::Queue && name.starts_with(GENERATED) {
             family.right.resource.name = GENERATED.into();
         } else if *kind == Kind::Group
-            && let Some(prefix) = before_made_up(name, guesses)
+            && let Some(prefix) = before_made_up(name)
         {
-            family.right.resource.name = format!("{prefix}ID").into();
-            family.rule = Rule::Prefix(prefix.to_owned());
+            family.right.resource.name = format!("{prefix}{ID}").into();
+            family.rule = Rule::MadeUpGroup;
         }
         family
     }
@@ -79,64 +70,84 @@ pub(super) fn subject_of<'a>(resource: &'a Resource<'_>) -> Option<&'a str> {
 }
 
 /// The shown name and the expression for a subject, or for the binding key of a pattern.
-fn of_subject(subject: &str, operation: Operation, guesses: bool) -> (String, String) {
+fn of_subject(subject: &str, operation: Operation) -> (String, String) {
     let words: Vec<&str> = subject.split('.').collect();
-    let (head, tail) = match (inbox_prefix(&words), &words[..]) {
-        (Some(prefix @ [DEFAULT_INBOX]), _) => (prefix, Some((REST, ""))),
-        // A bucket's keys are its writer's data.
-        (_, ["$KV" | "$O", _, _, ..]) if operation == Operation::Write => (&words[..2], Some((REST, ""))),
-        (Some(prefix), _) => (prefix, Some(("ID", INBOX))),
-        (None, [head @ .., ONE, "#"]) => (head, Some((REST, ""))),
-        (None, all) => (all, None),
-    };
-    // Only the last such word, since an earlier one is more often a tenant or a version.
-    let id = head.iter().rposition(|word| word.bytes().any(|byte| byte.is_ascii_digit()));
-    let id = id.filter(|at| guesses && *at > 0 && tail.is_none());
+    let is_write = operation == Operation::Write;
+    let literal = |word: &&str| if *word == ONE { ANY_WORD.to_owned() } else { regex::escape(word) };
+    let (mut shown, mut parts) = (words.clone(), words.iter().map(literal).collect::<Vec<_>>());
 
-    let part = |(at, word): (usize, &&str)| match *word {
-        _ if id == Some(at) => ("ID".to_owned(), WORD_WITH_DIGIT.to_owned()),
-        ONE => (ONE.to_owned(), ANY_WORD.to_owned()),
-        word => (word.to_owned(), regex::escape(word)),
+    if let Some((at, name, rest)) = open_end(&words, is_write) {
+        shown.splice(at.., [name]);
+        parts.splice(at.., [rest.to_owned()]);
+        return (shown.join("."), format!("^{}", parts.join(r"\.")));
+    }
+
+    // An id before the last word is often a tenant's, so a reader keeps it.
+    let first = if is_write { 1 } else { (words.len() - 1).max(1) };
+    let id = |at: usize| match words[at] {
+        word if is_write && is_number(word) => Some((at, NUMBER)),
+        word => is_long_hex(word).then_some((at, LONG_HEX)),
     };
-    let last = tail.map(|(shown, expression)| (shown.to_owned(), expression.to_owned()));
-    let (shown, parts): (Vec<String>, Vec<String>) = head.iter().enumerate().map(part).chain(last).unzip();
-    (shown.join("."), format!("^{}{}", parts.join(r"\."), if tail.is_none() { "$" } else { "" }))
+    if let Some((at, form)) = (first..words.len()).rev().find_map(id) {
+        shown[at] = ID;
+        parts[at] = form.to_owned();
+    }
+    (shown.join("."), format!("^{}$", parts.join(r"\.")))
 }
 
-/// The words before the part that a client's library has made up.
-fn inbox_prefix<'a>(words: &'a [&'a str]) -> Option<&'a [&'a str]> {
-    if let Some(at) = words.iter().skip(1).position(|word| is_nuid(word)) {
-        return Some(&words[..=at]);
-    }
-    // Two short words are common in other subjects too.
-    let is_for_inboxes = |word: &&str| word.to_ascii_lowercase().contains("inbox");
-    match words {
-        [DEFAULT_INBOX, next, ..] if *next == ONE || next.bytes().all(|byte| byte.is_ascii_digit()) => {
-            Some(&words[..1])
-        }
-        [prefix @ .., connection, request] if prefix.iter().any(is_for_inboxes) => {
-            let is_word = connection.bytes().all(|byte| byte.is_ascii_lowercase());
-            (is_token(connection, 6) && !is_word && (is_token(request, 6) || *request == ONE)).then_some(prefix)
-        }
+/// The word from which a family's subjects differ, with the shown name and the expression for the rest.
+fn open_end(words: &[&str], is_write: bool) -> Option<(usize, &'static str, &'static str)> {
+    let is_inbox = words[0].to_ascii_uppercase().starts_with(INBOX);
+    let behind_colon = (1..words.len()).find(|at| is_inbox && words[at - 1].ends_with(':'));
+    let nuid = (1..words.len()).find(|at| is_nuid(words[*at]));
+    let made_up = nuid.or(match *words {
+        [INBOX, next, ..] if next == ONE || is_number(next) || is_long_hex(next) => Some(1),
+        [_, .., connection, request] if is_inbox && is_async_reply(connection, request) => Some(words.len() - 2),
+        _ => None,
+    });
+
+    match (behind_colon, made_up, words) {
+        (Some(at), ..) => Some((at, REST, "")),
+        // A bucket's keys are its writer's data.
+        (.., ["$KV" | "$O", _, _, ..]) if is_write => Some((2, REST, "")),
+        (_, Some(1), [INBOX, ..]) => Some((1, REST, "")),
+        (_, Some(at), _) => Some((at, ID, if is_inbox { AFTER_INBOX } else { AFTER_PREFIX })),
+        (.., [head @ .., ONE, "#"]) => Some((head.len(), REST, "")),
         _ => None,
     }
 }
 
-/// What precedes the made-up part of a consumer's name, as in `oc_NUID_1`. For a consumer without a name, a node makes
-/// up 16 hex digits, and nats.go eight signs that a chosen name may have too.
-fn before_made_up(name: &str, guesses: bool) -> Option<&str> {
-    if let Some(nuid) = name.split(['_', '-']).find(|part| is_nuid(part)) {
-        return name.split_once(nuid).map(|(prefix, _)| prefix);
-    }
-    let is_of_node = name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_of_go = is_token(name, 8) && name.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
-    (is_of_node || (guesses && is_of_go)).then_some("")
+/// What precedes the made-up part of a consumer's name, as in `oc_NUID_1`. A node makes up 16 hex digits.
+fn before_made_up(name: &str) -> Option<&str> {
+    let is_of_node = |part: &str| part == name && part.len() == 16 && is_long_hex(part);
+    let part = name.split(['_', '-']).find(|part| is_nuid(part) || is_of_node(part))?;
+    name.split_once(part).map(|(prefix, _)| prefix)
 }
 
-/// A name of that length, such as `OrderPaymentAuthorized`, has few capitals and no digit.
+/// nats.go makes up a consumer's name from eight signs, which a chosen name may have too.
+pub(super) fn may_be_made_up(name: &str) -> bool {
+    is_token(name, 8) && name.bytes().skip(1).any(|byte| byte.is_ascii_uppercase())
+}
+
+fn is_async_reply(connection: &str, request: &str) -> bool {
+    let is_word = connection.bytes().all(|byte| byte.is_ascii_lowercase());
+    is_token(connection, 6) && !is_word && (is_token(request, 6) || request == ONE)
+}
+
+/// A chosen name of that length, such as `OrderPaymentAuthorized`, has few capitals.
 fn is_nuid(word: &str) -> bool {
-    is_token(word, NUID_BYTES)
-        && (word.bytes().any(|byte| byte.is_ascii_digit()) || word.bytes().filter(u8::is_ascii_uppercase).count() > 4)
+    let capitals = word.bytes().filter(u8::is_ascii_uppercase).count();
+    is_token(word, 22) && (capitals > 4 || (capitals > 0 && word.bytes().any(|byte| byte.is_ascii_digit())))
+}
+
+/// Such as a UUID. A date with a time has fewer digits.
+fn is_long_hex(word: &str) -> bool {
+    word.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        && word.bytes().filter(u8::is_ascii_hexdigit).count() >= 16
+}
+
+fn is_number(word: &str) -> bool {
+    !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn is_token(word: &str, bytes: usize) -> bool {
@@ -145,31 +156,37 @@ fn is_token(word: &str, bytes: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use Operation::{Read, Write};
     use regex::Regex;
 
     use super::*;
 
     const NUID: &str = "x7GkP2mQvR9sLw4ZbN1cYd";
+    const UUID: &str = "3f2b8c1e-7a54-4d09-b6e3-0c9d5a1f4e72";
 
     #[test]
     fn the_rule_for_a_subject_allows_its_family_and_no_neighbour() {
-        for (asked, shown, allowed, refused) in [
-            ("_INBOX.%.*", "_INBOX.>", "_INBOX.%", "orders"),
-            ("_INBOX.a1B2c3.Zz9Yy8", "_INBOX.>", "_INBOX.%.1", "orders"),
-            ("_INBOX.bob.%.a1B2c3d4", "_INBOX.bob.ID", "_INBOX.bob.a1B2c3.*", "_INBOX.bob.eu.%"),
-            ("_INBOX.bob.a1B2c3.*", "_INBOX.bob.ID", "_INBOX.bob.%", "_INBOX.bob.europe.%"),
-            ("_INBOX.worker.%", "_INBOX.worker.ID", "_INBOX.worker.%.*", "_INBOX.%"),
-            ("replies.%.%", "replies.ID", "replies.%", "replies.all"),
-            ("events.*.#", "events.>", "events.a.b", "events"),
-            ("*.#", ">", "a", ""),
-            ("*.news", "*.news", "a.news", "#.news"),
-            ("shop.7.orders.17", "shop.7.orders.ID", "shop.7.orders.9f-3c", "shop.8.orders.17"),
-            ("orders.17", "orders.ID", "orders.18", "orders.secret"),
-            ("metrics.host01.uptime", "metrics.ID.uptime", "metrics.host02.uptime", "metrics.host01.logins"),
-            ("a.OrderPaymentAuthorized", "a.OrderPaymentAuthorized", "a.OrderPaymentAuthorized", "a.%"),
+        for (operation, asked, shown, allowed, refused) in [
+            (Read, "_INBOX.%.*", "_INBOX.>", "_INBOX.%", "orders"),
+            (Read, "_INBOX.a1B2c3.Zz9Yy8", "_INBOX.>", "_INBOX.%.1", "orders"),
+            (Read, "_INBOX.bob:.%.*", "_INBOX.bob:.>", "_INBOX.bob:.a", "_INBOX.bob.eu:.%"),
+            (Read, "_INBOX.bob.%.a1B2c3d4", "_INBOX.bob.ID", "_INBOX.bob.a1B2c3.*", "_INBOX.bob.eu.%"),
+            (Read, "_INBOX.bob.a1B2c3.*", "_INBOX.bob.ID", "_INBOX.bob.%", "_INBOX.bob.europe.%"),
+            (Read, "_INBOX.worker.%", "_INBOX.worker.ID", "_INBOX.worker.%.*", "_INBOX.%"),
+            (Read, "replies.%.%", "replies.ID", "replies.%", "replies.secret.report"),
+            (Read, "events.*.#", "events.>", "events.a.b", "events"),
+            (Read, "*.#", ">", "a", ""),
+            (Read, "*.news", "*.news", "a.news", "#.news"),
+            (Read, "sensor.1", "sensor.1", "sensor.1", "sensor.4"),
+            (Read, "done.@", "done.ID", "done.0123456789abcdef", "done.17"),
+            (Read, "@.@.news", "@.@.news", "@.@.news", "@.0123456789abcdef.news"),
+            (Read, "a.OrderPaymentAuthorized", "a.OrderPaymentAuthorized", "a.OrderPaymentAuthorized", "a.%"),
+            (Write, "shop.7.orders.17.paid", "shop.7.orders.ID.paid", "shop.7.orders.9.paid", "shop.8.orders.17.paid"),
+            (Write, "$KV.settings.colour", "$KV.settings.>", "$KV.settings.a.b", "$KV.secrets.colour"),
         ] {
-            let [asked, allowed, refused] = [asked, allowed, refused].map(|text| text.replace('%', NUID));
-            let (name, expression) = of_subject(&asked, Operation::Read, true);
+            let fill = |text: &str| text.replace('%', NUID).replace('@', UUID);
+            let [asked, shown, allowed, refused] = [asked, shown, allowed, refused].map(fill);
+            let (name, expression) = of_subject(&asked, operation);
             let rule = Regex::new(&expression).unwrap();
             assert_eq!(name, shown);
             assert!(rule.is_match(&asked) && rule.is_match(&allowed), "{expression}");

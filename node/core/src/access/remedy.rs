@@ -7,13 +7,13 @@ use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Resou
 use model::controller::topology::{GENERATED, SUBJECTS_EXCHANGE};
 use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 
-use super::family::{DEFAULT_INBOXES, Family, Rule, is_of_subjects, subject_of};
+use super::family::{DEFAULT_INBOXES, Family, Rule, is_of_subjects, may_be_made_up, subject_of};
 use super::{AccessDecision, check_expressions};
 
 const SHARED_INBOXES: &str = "this rule covers the inboxes of all clients. To narrow it, give the client that asks an \
-    inbox prefix of its own, such as _INBOX.NAME";
-const MADE_UP: &str = "the client makes these names up, so only an ACL for every group would last. Give the consumer \
-    a durable name, or allow the group '*'";
+    inbox prefix of its own, such as _INBOX.NAME: with its colon";
+const MADE_UP: &str = "the client makes these names up, and an ACL that lasts could cover other users' consumers. Give \
+    the consumer a durable name, or allow a prefix of groups yourself";
 const PERHAPS_MADE_UP: &str = "if the client has made this name up, the rule does not last. Give the consumer a \
     durable name";
 const NO_EXPRESSION: &str = "the expression would get too long, or has a look-around. Write one yourself";
@@ -82,19 +82,12 @@ pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> 
 }
 
 fn by_acl(user: &str, Family { right, rule }: &Family, verdict: &AccessDecision) -> Remedy {
-    match rule {
-        Rule::Prefix(_) if verdict.is_denial() => Remedy { command: None, warning: None },
-        Rule::Prefix(prefix) if prefix.is_empty() => Remedy { command: None, warning: Some(MADE_UP) },
-        Rule::Prefix(prefix) => {
-            let command = allowing(user, &right.operation.on(Resource::group(prefix)), verdict);
-            Remedy { command: command.map(|command| format!("{command} --prefix")), warning: None }
-        }
-        Rule::Name | Rule::Expression(_) => {
-            let command = allowing(user, right, verdict);
-            let is_doubtful = command.is_some() && matches!(Family::guessed(right).rule, Rule::Prefix(_));
-            Remedy { command, warning: is_doubtful.then_some(PERHAPS_MADE_UP) }
-        }
+    if *rule == Rule::MadeUpGroup {
+        return Remedy { command: None, warning: (!verdict.is_denial()).then_some(MADE_UP) };
     }
+    let command = allowing(user, right, verdict);
+    let is_doubtful = command.is_some() && right.resource.kind == Kind::Group && may_be_made_up(&right.resource.name);
+    Remedy { command, warning: is_doubtful.then_some(PERHAPS_MADE_UP) }
 }
 
 fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &AccessDecision) -> Option<String> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Cluster, NotSecured, SecuritySwitch};
-use crate::access::{AccessDecision, Caller, CheckedResource, EXAMPLES, Family, Guarded, Remedy, placed, remedies};
+use crate::access::{AccessDecision, Caller, CheckedResource, Family, Guarded, Remedy, placed, remedies};
 use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{InsecureClient, Lack};
@@ -91,7 +91,8 @@ impl Cluster {
         strangers.dedup();
         let mut rows: Vec<MissingRight> = strangers.into_iter().map(without_login).collect();
 
-        let all = summed(reports.into_values().flat_map(|report| report.lacks).collect());
+        let mut all: Vec<Lack> = reports.into_values().flat_map(|report| report.lacks).collect();
+        all.sort_by(|one, other| (&one.user, one.last_ms).cmp(&(&other.user, other.last_ms)));
         for of_user in all.chunk_by(|one, next| one.user == next.user) {
             rows.extend(self.still_missing(&of_user[0].user, of_user));
             tokio::task::yield_now().await;
@@ -207,21 +208,17 @@ impl Cluster {
     }
 }
 
-/// The latest lack of each family, with the times of all. What an ACL denies stays apart.
-fn by_family(mut open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
-    let mut examples = BTreeMap::<Family, usize>::new();
-    for (lack, _) in &open {
-        *examples.entry(Family::guessed(&lack.right)).or_default() += 1;
-    }
-
-    open.sort_by_key(|(lack, _)| lack.last_ms);
+/// The last lack of each family, with the times of all, and served if any is. What an ACL denies stays apart.
+fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
     for (lack, verdict) in open {
-        let guessed = Family::guessed(&lack.right);
-        let family = if examples[&guessed] >= EXAMPLES { guessed } else { Family::certain(&lack.right) };
+        let (mut lack, family) = (lack.clone(), Family::of(&lack.right));
         let key = (family.clone(), verdict.is_denial());
-        let times = lack.times + families.get(&key).map_or(0, |(earlier, _)| earlier.times);
-        families.insert(key, (Lack { times, ..lack.clone() }, (family, verdict)));
+        if let Some((earlier, _)) = families.get(&key) {
+            lack.times += earlier.times;
+            lack.is_served |= earlier.is_served;
+        }
+        families.insert(key, (lack, (family, verdict)));
     }
     families.into_values().collect()
 }
@@ -240,18 +237,6 @@ fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>
         implied.extend([Read, Describe].map(|operation| operation.on(Resource::vhost(vhost))));
     }
     implied
-}
-
-/// One lack for each user and right, sorted by user.
-fn summed(mut lacks: Vec<Lack>) -> Vec<Lack> {
-    lacks.sort_by(|one, other| (&one.user, &one.right, other.last_ms).cmp(&(&other.user, &other.right, one.last_ms)));
-    let same = lacks.chunk_by(|one, next| one.user == next.user && one.right == next.right);
-    let sum = |same: &[Lack]| Lack {
-        times: same.iter().map(|lack| lack.times).sum(),
-        is_served: same.iter().any(|lack| lack.is_served),
-        ..same[0].clone()
-    };
-    same.map(sum).collect()
 }
 
 fn without_login(client: &InsecureClient) -> MissingRight {
