@@ -323,15 +323,17 @@ async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
 fn script(missing: &[MissingRight]) -> String {
     let only =
         |text: &str, signs: &str| text.replace(|sign: char| !sign.is_alphanumeric() && !signs.contains(sign), "?");
+    let one_line =
+        |text: &str| text.replace(|sign: char| sign.is_control() || (sign.is_whitespace() && sign != ' '), "?");
     let mut by_command = BTreeMap::<_, String>::new();
     for MissingRight { user, address, action, why, command, warning, .. } in missing {
         // The names of an entry with a command hold no quote, so a pattern's `>` stays within quotes.
         let action = only(action, if command.is_some() { " '._-/@:*#>" } else { " '._-/@:*#" });
-        let why = why.replace(|sign: char| sign.is_control() || (sign.is_whitespace() && sign != ' '), "?");
+        let why = one_line(why);
         let comments = by_command.entry((user, command)).or_default();
         *comments += &format!("# {} from {address} asks to {action}: {why}\n", only(user, " ._-/@:=,"));
         if let Some(warning) = warning {
-            *comments += &format!("# Warning: {warning}.\n");
+            *comments += &format!("# Warning: {}.\n", one_line(warning));
         }
     }
     let lines = |((_, command), comments): ((_, &Option<String>), String)| match command {
@@ -348,10 +350,12 @@ mod tests {
     #[test]
     fn no_text_of_a_client_leaves_its_comment() {
         let text = "a\nb\rc\u{85}d\u{2028}e";
-        let entry = json!({ "user": text, "address": "10.0.0.1", "action": text, "why": text, "denied": false });
+        let entry = json!({
+            "user": text, "address": "10.0.0.1", "action": text, "why": text, "warning": text, "denied": false,
+        });
         assert_eq!(
             script(&[serde_json::from_value(entry).unwrap()]),
-            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n# No command is offered for this.\n"
+            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n# Warning: a?b?c?d?e.\n# No command is offered for this.\n"
         );
     }
 }
