@@ -1,12 +1,13 @@
 //! Working clients of all four protocols, while their cluster is closed by the steps of docs/security.md and
-//! docs/permissions.md. They have their logins from the start, since a client without one holds up closing for 70 s.
+//! docs/permissions.md. The switches are forced, since they would wait 70 s for the clients that have moved.
 
+use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};
 use harness::program::Program;
-use harness::{Servers, binary, feed, repository};
+use harness::{Server, Servers, binary, feed, repository};
 use serde_json::json;
 
 const PASSWORD: &str = "the-password-of-all";
@@ -28,17 +29,24 @@ const CLIENTS: [Client; 9] = [
     Client { program: "nats-go", user: "go-default", inbox: DEFAULT_INBOX },
     Client { program: "nats-py", user: "py-default", inbox: DEFAULT_INBOX },
     Client { program: "nats-js", user: "js-default", inbox: DEFAULT_INBOX },
-    Client { program: "nats-go", user: "go-own", inbox: "_INBOX.own" },
-    Client { program: "nats-py", user: "py-own", inbox: "_INBOX.own.eu" },
-    Client { program: "nats-js", user: "js-own", inbox: "replies" },
+    Client { program: "nats-go", user: "go-own", inbox: "_INBOX.own:" },
+    Client { program: "nats-py", user: "py-own", inbox: "_INBOX.own.eu:" },
+    Client { program: "nats-js", user: "js-own", inbox: "_INBOX.js:" },
 ];
 
-/// Runs a script in which `flotilla` has the token of node 1.
+/// Runs a script in which `flotilla` has the token of node 1, and the CA once that is saved.
 fn shell(servers: &Servers, script: &str) -> Output {
     let mut shell = Command::new("sh");
     shell.arg("-e").current_dir(servers.home.path()).env("BINARY", binary());
     shell.env("FLOTILLA_CONTEXTS", servers.home.path().join("contexts.toml"));
+    shell.env("FLOTILLA_ADMIN", servers.nodes[0].admin().to_string()).envs(saved_ca(servers));
+    shell.env("FLOTILLA_BOOTSTRAP", servers.bootstrap());
     feed(&mut shell, &format!("flotilla() {{ \"$BINARY\" \"$@\" --token-file node-1/admin.token; }}\n{script}\n"))
+}
+
+/// The variable that names `ca.pem`, if that file exists.
+fn saved_ca(servers: &Servers) -> Option<(&'static str, PathBuf)> {
+    Some(("FLOTILLA_CA", servers.home.path().join("ca.pem"))).filter(|(_, file)| file.exists())
 }
 
 #[track_caller]
@@ -49,18 +57,20 @@ fn run(servers: &Servers, script: &str) -> String {
     said
 }
 
+/// With the CA, a client uses TLS and logs in. Without it, only NATS' clients give their names.
+fn program(servers: &Servers, node: &Server, name: &str, client: &Client) -> Program {
+    let mut command = Command::new(repository().join("tests/clients/run"));
+    command.args(["--closing", name]).env("FLOTILLA_INBOX", client.inbox).envs(saved_ca(servers));
+    command.env("FLOTILLA_USER", client.user).env("FLOTILLA_PASSWORD", PASSWORD);
+    command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", node.amqp().to_string());
+    command.env("FLOTILLA_REDIS", node.redis().to_string()).env("FLOTILLA_NATS", node.nats().to_string());
+    Program::start(&mut command)
+}
+
 /// Spreads the clients over the nodes.
 fn start(servers: &Servers) -> Vec<Program> {
-    let mut programs = Vec::new();
-    for (client, node) in CLIENTS.iter().zip(servers.nodes.iter().cycle()) {
-        let mut command = Command::new(repository().join("tests/clients/run"));
-        command.args(["--closing", client.program]).env("FLOTILLA_INBOX", client.inbox);
-        command.env("FLOTILLA_USER", client.user).env("FLOTILLA_PASSWORD", PASSWORD);
-        command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", node.amqp().to_string());
-        command.env("FLOTILLA_REDIS", node.redis().to_string()).env("FLOTILLA_NATS", node.nats().to_string());
-        programs.push(Program::start(&mut command));
-    }
-    programs
+    let placed = CLIENTS.iter().zip(servers.nodes.iter().cycle());
+    placed.map(|(client, node)| program(servers, node, client.program, client)).collect()
 }
 
 fn work(programs: &mut [Program], when: &str) {
@@ -86,18 +96,22 @@ fn working_clients_go_from_an_open_cluster_to_a_closed_one_by_the_manual() {
     servers.ready_within(Duration::from_secs(60));
     let servers = &servers;
 
-    run(servers, &format!("echo {PASSWORD} | flotilla user add ann --role admin --password-stdin"));
     run(servers, "flotilla cluster config set group.initial.rebalance.delay.ms=0");
+    let mut programs = start(servers);
+    work(&mut programs, "in the open cluster");
+
+    run(servers, &format!("echo {PASSWORD} | flotilla user add ann --role admin --password-stdin"));
+    run(servers, "flotilla tls init");
+    programs = restart(servers, programs);
+    work(&mut programs, "beside the first user and the CA");
+
     for Client { user, .. } in CLIENTS {
         run(servers, &format!("echo {PASSWORD} | flotilla user add {user} --password-stdin"));
     }
-    let mut programs = start(servers);
-    work(&mut programs, "in the open cluster");
-    run(servers, "flotilla login require");
-
-    run(servers, "flotilla acl mode watch");
+    run(servers, "flotilla tls ca > ca.pem\nflotilla acl mode watch");
     programs = restart(servers, programs);
-    work(&mut programs, "while it is watched");
+    run(servers, "flotilla tls require --force\nflotilla login require --force");
+    work(&mut programs, "with TLS and a login, while it is watched");
     println!("{}", run(servers, "flotilla acl missing | tee allow.sh"));
     run(servers, ". ./allow.sh\nflotilla acl mode closed");
 
@@ -106,28 +120,31 @@ fn working_clients_go_from_an_open_cluster_to_a_closed_one_by_the_manual() {
     work(&mut programs, "with new names");
     assert_eq!(run(servers, "flotilla acl missing"), "");
 
+    // The harness speaks NATS in plain text.
+    run(servers, "flotilla tls require --off");
+    reads_no_other_log(servers);
     for client in &CLIENTS {
-        reads_no_other_log(servers, client);
-        reads_no_other_subject(servers, client);
+        reads_no_other_subject_or_stream(servers, client);
     }
 }
 
-fn reads_no_other_log(servers: &Servers, Client { user, .. }: &Client) {
-    let mut questions = Vec::new();
-    for Client { user: other, inbox, .. } in CLIENTS.iter().filter(|other| other.user != *user) {
-        questions.extend([format!("--topic {other}"), format!("--queue {other}")]);
-        if !inbox.is_empty() {
-            questions.push(format!("--topic KV_{other}"));
-        }
+/// Every user tries the logs of the clients of Kafka, AMQP and Redis, each through its door.
+fn reads_no_other_log(servers: &Servers) {
+    let mut reader = program(servers, &servers.nodes[0], "reader", &CLIENTS[0]);
+    for Client { user, .. } in CLIENTS {
+        let options = format!("-n 1 --start earliest --user {user}");
+        let read = shell(servers, &format!("FLOTILLA_PASSWORD={PASSWORD} \"$BINARY\" topic consume shop {options}"));
+        assert_eq!(read.status.success(), user == "shop", "{user}: {read:?}");
+
+        let own = if matches!(user, "billing" | "mailer") { user } else { "" };
+        assert_eq!(reader.ask(user), own, "{user}");
     }
-    for question in questions {
-        let answer = shell(servers, &format!("flotilla acl check {user} read {question}")).stdout;
-        assert!(answer.starts_with(b"refused"), "{user} {question}: {}", String::from_utf8_lossy(&answer));
-    }
+    reader.finish();
 }
 
-/// Subscribes to everything, while the administrator publishes to every client's subjects and inboxes.
-fn reads_no_other_subject(servers: &Servers, client: &Client) {
+/// Subscribes to everything, while the administrator publishes to every client's subjects and inboxes. Then asks
+/// for the first message of every client's stream.
+fn reads_no_other_subject_or_stream(servers: &Servers, client: &Client) {
     let enter = |user: &str| Nats::plain(servers.nodes[0].nats())?.connect(json!({"user": user, "pass": PASSWORD}));
     let subscribed = enter(client.user).and_then(|mut reader| {
         reader.subscribe(">");
@@ -157,4 +174,12 @@ fn reads_no_other_subject(servers: &Servers, client: &Client) {
     // A client with default inboxes also hears what the running clients are sent.
     let heard = reader.flush().unwrap().into_iter().filter(|message| message.body == "x" && message.reply.is_empty());
     assert_eq!(heard.map(|message| message.subject).collect::<Vec<_>>(), expected, "{}", client.user);
+
+    for Client { user: other, .. } in CLIENTS.iter().filter(|other| !other.inbox.is_empty()) {
+        let inbox = format!("{}.{NUID}.{other}", client.inbox);
+        reader.publish(&Message::new(&format!("$JS.API.STREAM.MSG.GET.{other}"), r#"{"seq":1}"#).replying_to(&inbox));
+        let answer = std::iter::repeat_with(|| reader.receive().unwrap()).find(|it| it.subject == inbox).unwrap();
+        let refusal = (*other != client.user).then_some(403);
+        assert_eq!(answer.json()["error"]["code"].as_u64(), refusal, "{} reads {other}: {answer:?}", client.user);
+    }
 }

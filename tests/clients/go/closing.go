@@ -17,8 +17,12 @@ import (
 func closingCommand() {
 	user, ctx := os.Getenv("FLOTILLA_USER"), context.Background()
 	newID := func() string { return fmt.Sprint(rand.Int64()) }
-	client := sure(nats.Connect(os.Getenv("FLOTILLA_NATS"), nats.UserInfo(user, os.Getenv("FLOTILLA_PASSWORD")),
-		nats.CustomInboxPrefix(os.Getenv("FLOTILLA_INBOX")), nats.Timeout(natsPatience), nats.NoReconnect()))
+	options := []nats.Option{nats.UserInfo(user, os.Getenv("FLOTILLA_PASSWORD")),
+		nats.CustomInboxPrefix(os.Getenv("FLOTILLA_INBOX")), nats.Timeout(natsPatience), nats.NoReconnect()}
+	if ca := os.Getenv("FLOTILLA_CA"); ca != "" {
+		options = append(options, nats.RootCAs(ca))
+	}
+	client := sure(nats.Connect(os.Getenv("FLOTILLA_NATS"), options...))
 	js := sure(jetstream.New(client, jetstream.WithDefaultTimeout(natsPatience)))
 
 	sure(client.Subscribe(user+".ask", func(request *nats.Msg) { done(request.Respond(nil)) }))

@@ -9,13 +9,13 @@ const { connect } = require('@nats-io/transport-node')
 const { expect } = require('./report.js')
 
 const { FLOTILLA_NATS: servers, FLOTILLA_INBOX: inboxPrefix } = process.env
-const { FLOTILLA_USER: user, FLOTILLA_PASSWORD: pass } = process.env
+const { FLOTILLA_USER: user, FLOTILLA_PASSWORD: pass, FLOTILLA_CA: caFile } = process.env
 const PATIENTLY = { timeout: 20_000 }
 
 const newId = () => `${randomInt(10 ** 12)}`
 
 async function main() {
-  const client = await connect({ servers, user, pass, inboxPrefix, reconnect: false })
+  const client = await connect({ servers, user, pass, inboxPrefix, tls: caFile ? { caFile } : null, reconnect: false })
   const [js, manager] = [jetstream(client, PATIENTLY), await jetstreamManager(client, PATIENTLY)]
 
   client.subscribe(`${user}.ask`, { callback: (_error, request) => request.respond() })

@@ -3,10 +3,15 @@
 import asyncio
 import os
 import random
+import ssl
 import sys
+from contextlib import suppress
 
 USER = os.environ["FLOTILLA_USER"]
 PASSWORD = os.environ["FLOTILLA_PASSWORD"]
+# With the CA, a client uses TLS and logs in. Without it, only nats.py gives its name.
+CA = os.environ.get("FLOTILLA_CA")
+TLS = ssl.create_default_context(cafile=CA) if CA else None
 WAIT = 20
 
 
@@ -23,8 +28,10 @@ async def serve(work):
 async def by_confluent():
     from confluent_kafka import Consumer, Producer
 
-    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256"}
-    login |= {"bootstrap.servers": os.environ["FLOTILLA_BOOTSTRAP"], "sasl.username": USER, "sasl.password": PASSWORD}
+    login = {"bootstrap.servers": os.environ["FLOTILLA_BOOTSTRAP"]}
+    if CA:
+        login |= {"security.protocol": "SASL_SSL", "ssl.ca.location": CA, "sasl.mechanism": "SCRAM-SHA-256"}
+        login |= {"sasl.username": USER, "sasl.password": PASSWORD}
     producer = Producer(login | {"enable.idempotence": True})
     consumer = Consumer(login | {"group.id": USER, "auto.offset.reset": "earliest"})
 
@@ -42,11 +49,28 @@ async def by_confluent():
     consumer.close()
 
 
+def amqp_channel(user):
+    import pika
+
+    login = f"{user}:{PASSWORD}@" if CA else ""
+    parameters = pika.URLParameters(f"amqp://{login}{os.environ['FLOTILLA_AMQP']}?heartbeat=0")
+    if CA:
+        parameters.ssl_options = pika.SSLOptions(TLS, parameters.host)
+    return pika.BlockingConnection(parameters).channel()
+
+
+def redis_client(user):
+    import redis
+
+    address = os.environ["FLOTILLA_REDIS"]
+    url = f"rediss://{user}:{PASSWORD}@{address}?ssl_ca_certs={CA}" if CA else f"redis://{address}"
+    return redis.Redis.from_url(url)
+
+
 async def by_pika():
     import pika
 
-    url = f"amqp://{USER}:{PASSWORD}@{os.environ['FLOTILLA_AMQP']}?heartbeat=0"
-    channel = pika.BlockingConnection(pika.URLParameters(url)).channel()
+    channel = amqp_channel(USER)
     channel.queue_declare(USER, durable=True)
     deliveries = channel.consume(USER, auto_ack=True, inactivity_timeout=WAIT)
 
@@ -61,9 +85,7 @@ async def by_pika():
 
 
 async def by_redis():
-    import redis
-
-    client = redis.Redis.from_url(f"redis://{USER}:{PASSWORD}@{os.environ['FLOTILLA_REDIS']}")
+    client = redis_client(USER)
     if not client.exists(USER):
         client.xgroup_create(USER, USER, mkstream=True)
 
@@ -79,7 +101,7 @@ async def by_nats():
     import nats
 
     url = f"nats://{USER}:{PASSWORD}@{os.environ['FLOTILLA_NATS']}"
-    client = await nats.connect(url, inbox_prefix=os.environ["FLOTILLA_INBOX"], allow_reconnect=False)
+    client = await nats.connect(url, tls=TLS, inbox_prefix=os.environ["FLOTILLA_INBOX"], allow_reconnect=False)
     js = client.jetstream(timeout=WAIT)
 
     async def answer(request):
@@ -113,5 +135,21 @@ async def by_nats():
     await client.close()
 
 
-CLIENTS = {"confluent": by_confluent, "pika": by_pika, "redis-py": by_redis, "nats-py": by_nats}
+async def reader():
+    """Answers a user's name with those that it can read of the queue `billing` and the Redis key `mailer`."""
+    import pika.exceptions as refusals
+    from redis.exceptions import NoPermissionError
+
+    for user in map(str.strip, sys.stdin):
+        read = []
+        with suppress(refusals.ProbableAccessDeniedError, refusals.ChannelClosedByBroker):
+            amqp_channel(user).basic_get("billing")
+            read.append("billing")
+        with suppress(NoPermissionError):
+            redis_client(user).xrange("mailer")
+            read.append("mailer")
+        print(*read, flush=True)
+
+
+CLIENTS = {"confluent": by_confluent, "pika": by_pika, "redis-py": by_redis, "nats-py": by_nats, "reader": reader}
 asyncio.run(CLIENTS[sys.argv[1]]())
