@@ -355,7 +355,8 @@ mod tests {
         });
         assert_eq!(
             script(&[serde_json::from_value(entry).unwrap()]),
-            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n# Warning: a?b?c?d?e.\n# No command is offered for this.\n"
+            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n\
+             # Warning: a?b?c?d?e.\n# No command is offered for this.\n"
         );
     }
 }
