@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::cluster::{GroupReport, PartitionReport};
+use node_core::cluster::{GroupReport, NodeReport, PartitionReport};
 use node_core::rooms::Rooms;
 
 use super::views;
@@ -14,12 +14,9 @@ pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
 }
 
 /// The nodes, with version, uptime, disk and memory
-#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<views::NodeDetails>)))]
-pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<views::NodeDetails>> {
-    let reports = rooms.cluster.nodes_with_state().await.into_iter();
-    let details =
-        reports.map(|report| views::NodeDetails { kafka_extra: rooms.cluster.extra_addresses(report.id), report });
-    Json(details.collect())
+#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<NodeReport>)))]
+pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<NodeReport>> {
+    Json(rooms.cluster.nodes_with_state().await)
 }
 
 /// The replicas of partitions on this node

@@ -1,8 +1,6 @@
 //! The JSON bodies of the admin API. The command line reads them with the same types, also from older nodes, so a new
 //! field needs a default.
 
-use std::collections::BTreeMap;
-
 use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
 use model::controller::Topic;
@@ -35,17 +33,6 @@ pub struct Cluster {
     #[serde(default)]
     pub forks: Vec<String>,
     pub nodes: Vec<NodeReport>,
-}
-
-/// One node with all its listeners.
-#[derive(Deserialize, Serialize, ToSchema)]
-pub struct NodeDetails {
-    #[serde(flatten)]
-    pub report: NodeReport,
-    /// The addresses of the extra Kafka listeners, by their names.
-    #[serde(default)]
-    #[schema(required = true)]
-    pub kafka_extra: BTreeMap<String, String>,
 }
 
 /// The cluster's health, as one node judges it.

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use node_admin::views::{Begun, Leaving, NodeDetails};
+use node_admin::views::{Begun, Leaving};
+use node_core::cluster::NodeReport;
 use serde_json::json;
 
 use super::operation;
@@ -130,7 +131,7 @@ async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> any
     Ok(ExitCode::SUCCESS)
 }
 
-async fn nodes(address: &str) -> anyhow::Result<Vec<NodeDetails>> {
+async fn nodes(address: &str) -> anyhow::Result<Vec<NodeReport>> {
     get(address, "/v1/nodes").await?.json()
 }
 
@@ -139,7 +140,7 @@ async fn describe(address: &str, id: Option<u32>, format: Format) -> anyhow::Res
     match id {
         None => print(format, &nodes, |nodes| nodes.iter().map(show::details).collect::<Vec<_>>().join("\n"))?,
         Some(id) => {
-            let node = nodes.iter().find(|node| node.report.id.0 == id);
+            let node = nodes.iter().find(|node| node.id.0 == id);
             print(
                 format,
                 node.with_context(|| format!("there is no node {id} (see `flotilla node ls`)"))?,

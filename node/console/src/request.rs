@@ -13,7 +13,6 @@ use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
 use node_core::cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
-use node_core::config::ExtraListener;
 use node_core::config::units::Whence;
 use node_core::cursors::{CursorAddress, NamedCursor};
 use node_core::groups::ConsumerGroup;
@@ -22,6 +21,9 @@ use node_core::rooms::Rooms;
 
 use super::failure::{Failure, Result};
 use super::text::url;
+
+/// Stands for the host that the browser has asked.
+const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// What a field for a position takes.
 pub const POSITIONS: &str = "earliest, latest, an offset, a time ago such as 2h, or 2026-01-31 12:00 in UTC";
@@ -139,26 +141,22 @@ impl Request {
 
     /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
-        self.listener_address(node, kind.name())
+        let (host, port) = self.rooms.cluster.node_address(node, kind, HERE)?;
+        Some(self.for_browser(&host, port))
     }
 
     /// The names and addresses of a node's extra Kafka listeners.
     pub fn extra_addresses(&self, node: NodeId) -> Vec<(String, String)> {
-        let image = self.rooms.image();
-        let address = |registered: &String| {
-            Some((ExtraListener::name_in(registered)?.to_owned(), self.listener_address(node, registered)?))
-        };
-        image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
+        let found = self.rooms.cluster.extra_addresses(node, HERE).into_iter();
+        found.map(|(name, (host, port))| (name, self.for_browser(&host, port))).collect()
     }
 
-    fn listener_address(&self, node: NodeId, registered: &str) -> Option<String> {
-        let here = Ipv4Addr::UNSPECIFIED;
-        let (host, port) = self.rooms.cluster.listener_address(node, registered, SocketAddr::from((here, 0)))?;
-        Some(match self.header("host").parse::<Authority>() {
-            Ok(asked) if host == here.to_string() => format!("{}:{port}", asked.host()),
+    fn for_browser(&self, host: &str, port: u16) -> String {
+        match self.header("host").parse::<Authority>() {
+            Ok(asked) if host == HERE.ip().to_string() => format!("{}:{port}", asked.host()),
             _ if host.contains(':') => format!("[{host}]:{port}"),
             _ => format!("{host}:{port}"),
-        })
+        }
     }
 
     pub fn vhost(&self) -> &str {

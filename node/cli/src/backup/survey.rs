@@ -180,7 +180,9 @@ impl<'a> Look<'a> {
             return is_broken.then(|| format!("the replica on node {node} is {role}"));
         }
         Some(match self.running(node) {
-            Some(member) => format!("node {node} runs but does not answer at {} (--admin takes a list)", member.admin),
+            Some(member) => {
+                format!("node {node} runs but does not answer at {} (--admin takes a list)", member.addresses.admin)
+            }
             None => format!("node {node} is down"),
         })
     }

@@ -137,7 +137,7 @@ async fn admin_of(id: i32, pid: Option<u32>) -> Option<String> {
     let pid = pid?;
     let asked = std::env::var("FLOTILLA_ADMIN").unwrap_or_else(|_| "127.0.0.1:9640".to_owned());
     let nodes: Vec<node_core::cluster::NodeReport> = get(&asked, "/v1/nodes").await.ok()?.json().ok()?;
-    let admin = nodes.into_iter().find(|node| i64::from(node.id.0) == i64::from(id))?.admin;
+    let admin = nodes.into_iter().find(|node| i64::from(node.id.0) == i64::from(id))?.addresses.admin;
     // The answer may come from another cluster on this machine, which has the same node ids.
     let (owner, _) = port_owner(admin.rsplit(':').next()?.parse().ok()?)?;
     (owner == pid).then_some(admin)

@@ -70,7 +70,8 @@ async fn check(list: &str) -> anyhow::Result<Health> {
     }
 
     // A node that has found no cluster is not in its own list.
-    let others = cluster.nodes.iter().filter(|node| node.id.0 != cluster.node_id).map(|node| (node.id.0, &node.admin));
+    let others =
+        cluster.nodes.iter().filter(|node| node.id.0 != cluster.node_id).map(|node| (node.id.0, &node.addresses.admin));
     let mut nodes: Vec<_> = others.chain([(cluster.node_id, &address)]).collect();
     nodes.sort_unstable();
     let probed = nodes.into_iter().map(async |(id, admin)| (id, probe(&cluster.cluster_id, id, admin).await));

@@ -22,10 +22,11 @@ impl Nodes {
         let mut found = Self { cluster_id: cluster.cluster_id, addresses: BTreeMap::new(), silent: String::new() };
         found.add(parse(admin)?.into_iter().map(|address| address.host_port).collect()).await;
         let others = cluster.nodes.iter().filter(|node| node.alive && !found.addresses.contains_key(&node.id));
-        let others = others.map(|node| node.admin.clone()).collect();
+        let others = others.map(|node| node.addresses.admin.clone()).collect();
         found.add(others).await;
         for node in cluster.nodes.iter().filter(|node| !found.addresses.contains_key(&node.id)) {
-            found.silent += &format!("\n  node {} does not answer at {}; --admin takes a list", node.id, node.admin);
+            found.silent +=
+                &format!("\n  node {} does not answer at {}; --admin takes a list", node.id, node.addresses.admin);
         }
         Ok(found)
     }

@@ -1,6 +1,5 @@
 //! Nodes as `node ls` and `node describe` show them to people. A figure that is not known is `-`.
 
-use node_admin::views::NodeDetails;
 use node_core::cluster::NodeReport;
 use node_core::seams::formats::NODE_STATE;
 
@@ -8,16 +7,15 @@ use crate::output::{bytes, pairs};
 use crate::terminal;
 
 /// One row for each node.
-pub fn table(nodes: &[NodeDetails]) -> String {
-    let row = |details: &NodeDetails| {
-        let node = &details.report;
+pub fn table(nodes: &[NodeReport]) -> String {
+    let row = |node: &NodeReport| {
         let state = node.state.as_ref();
         [
             node.id.to_string(),
             node.role().to_owned(),
-            node.kafka.clone(),
-            node.admin.clone(),
-            node.peer.clone(),
+            node.addresses.kafka.clone(),
+            node.addresses.admin.clone(),
+            node.addresses.peer.clone(),
             node.rack.clone().unwrap_or_default(),
             node.leads.to_string(),
             node.duty.clone(),
@@ -47,8 +45,7 @@ pub fn table(nodes: &[NodeDetails]) -> String {
 }
 
 /// All that is known of one node.
-pub fn details(details: &NodeDetails) -> String {
-    let node = &details.report;
+pub fn details(node: &NodeReport) -> String {
     let formats = node
         .formats
         .map(|formats| format!("peer {} to {}, storage up to {}", formats.oldest, formats.newest, formats.storage));
@@ -57,15 +54,17 @@ pub fn details(details: &NodeDetails) -> String {
         ("role", node.role().to_owned()),
         ("duty", node.duty.clone()),
         ("leads", node.leads.to_string()),
-        ("kafka", node.kafka.clone()),
+        ("kafka", node.addresses.kafka.clone()),
     ];
-    rows.extend(details.kafka_extra.iter().map(|(name, address)| ("kafka extra", format!("{name}://{address}"))));
+    rows.extend(
+        node.addresses.kafka_extra.iter().map(|(name, address)| ("kafka extra", format!("{name}://{address}"))),
+    );
     rows.extend([
-        ("amqp", known(node.amqp.clone())),
-        ("redis", known(node.redis.clone())),
-        ("nats", known(node.nats.clone())),
-        ("admin", node.admin.clone()),
-        ("peer", node.peer.clone()),
+        ("amqp", known(node.addresses.amqp.clone())),
+        ("redis", known(node.addresses.redis.clone())),
+        ("nats", known(node.addresses.nats.clone())),
+        ("admin", node.addresses.admin.clone()),
+        ("peer", node.addresses.peer.clone()),
         ("rack", known(node.rack.clone())),
         ("version", version(node)),
         ("formats", known(formats)),

@@ -1,4 +1,6 @@
 //! What the cluster reports about its nodes, Raft groups and replicas. Plain data.
+use std::collections::BTreeMap;
+
 use model::ids::{GroupId, NodeId, PartitionIndex};
 
 /// The config under which Kafka's DescribeConfigs gives the node's admin address, to a request for nothing else.
@@ -54,18 +56,8 @@ pub struct NodeReport {
     /// Node id.
     #[schema(value_type = u32)]
     pub id: NodeId,
-    /// Kafka address.
-    pub kafka: String,
-    /// AMQP address; null if the node has no such port.
-    pub amqp: Option<String>,
-    /// Redis address; null if the node has no such port.
-    pub redis: Option<String>,
-    /// NATS address; null if the node has no such port.
-    pub nats: Option<String>,
-    /// HTTP address.
-    pub admin: String,
-    /// Inter-node address.
-    pub peer: String,
+    #[serde(flatten)]
+    pub addresses: NodeAddresses,
     /// Rack, if set.
     pub rack: Option<String>,
     /// Whether the node's heartbeats arrive. Always true for the answering node.
@@ -87,6 +79,27 @@ pub struct NodeReport {
     /// Only in `/v1/nodes`. Absent if the node does not answer, or its newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<super::NodeState>,
+}
+
+/// Where a node's listeners are reached.
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
+pub struct NodeAddresses {
+    /// Kafka address.
+    pub kafka: String,
+    /// The addresses of the extra Kafka listeners, by their names.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub kafka_extra: BTreeMap<String, String>,
+    /// AMQP address; null if the node has no such port.
+    pub amqp: Option<String>,
+    /// Redis address; null if the node has no such port.
+    pub redis: Option<String>,
+    /// NATS address; null if the node has no such port.
+    pub nats: Option<String>,
+    /// HTTP address.
+    pub admin: String,
+    /// Inter-node address.
+    pub peer: String,
 }
 
 impl NodeReport {

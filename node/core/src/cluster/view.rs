@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::controller::{Duty, Image, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 
-use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeReport, PartitionReport};
+use super::{Cluster, DirEntry, GroupReport, ListenerKind, LogDir, NodeAddresses, NodeReport, PartitionReport};
 use crate::config::ExtraListener;
 use crate::config::units::HostPort;
 use crate::router::Led;
@@ -55,14 +55,11 @@ impl Cluster {
         Some((host, endpoint.port))
     }
 
-    /// The addresses of a node's extra Kafka listeners by their names, for a client on this machine.
-    pub fn extra_addresses(&self, node: NodeId) -> BTreeMap<String, String> {
+    /// Like [`Self::node_address`], for each of a node's extra Kafka listeners by its name.
+    pub fn extra_addresses(&self, node: NodeId, via: SocketAddr) -> BTreeMap<String, (String, u16)> {
         let image = self.image();
-        let via = SocketAddr::new(IpAddr::from([127, 0, 0, 1]), 0);
         let address = |registered: &String| {
-            let name = ExtraListener::name_in(registered)?;
-            let (host, port) = self.listener_address(node, registered, via)?;
-            Some((name.to_owned(), HostPort { host, port }.to_string()))
+            Some((ExtraListener::name_in(registered)?.to_owned(), self.listener_address(node, registered, via)?))
         };
         image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
     }
@@ -77,14 +74,18 @@ impl Cluster {
             format!("{host}:{port}")
         };
         let optional = |node, kind| self.node_address(node, kind, via).map(|(host, port)| format!("{host}:{port}"));
+        let named = |(name, (host, port)): (String, (String, u16))| (name, HostPort { host, port }.to_string());
         let report = |node: &model::controller::Node| NodeReport {
             id: node.id,
-            kafka: address(node.id, ListenerKind::Kafka),
-            amqp: optional(node.id, ListenerKind::Amqp),
-            redis: optional(node.id, ListenerKind::Redis),
-            nats: optional(node.id, ListenerKind::Nats),
-            admin: address(node.id, ListenerKind::Admin),
-            peer: address(node.id, ListenerKind::Peer),
+            addresses: NodeAddresses {
+                kafka: address(node.id, ListenerKind::Kafka),
+                kafka_extra: self.extra_addresses(node.id, via).into_iter().map(named).collect(),
+                amqp: optional(node.id, ListenerKind::Amqp),
+                redis: optional(node.id, ListenerKind::Redis),
+                nats: optional(node.id, ListenerKind::Nats),
+                admin: address(node.id, ListenerKind::Admin),
+                peer: address(node.id, ListenerKind::Peer),
+            },
             rack: node.rack.clone(),
             alive: self.router.is_alive(node.id),
             cut_from: self.router.cut_from(node.id),

@@ -152,13 +152,13 @@ impl Monitor {
             }
 
             // Nodes on different machines may all listen on loopback, where no client of another node meets them.
-            for address in self.cluster.extra_addresses(report.id).into_values().chain([report.kafka.clone()]) {
+            for address in report.addresses.kafka_extra.values().chain([&report.addresses.kafka]) {
                 let is_loopback = address.parse().is_ok_and(|address: std::net::SocketAddr| address.ip().is_loopback());
                 if report.alive
                     && !is_loopback
-                    && let Some(other) = addresses.insert(address.clone(), node)
+                    && let Some(other) = addresses.insert(address, node)
                 {
-                    findings.push(Finding::SharedAddress { nodes: [other, node], address });
+                    findings.push(Finding::SharedAddress { nodes: [other, node], address: address.clone() });
                 }
             }
         }
