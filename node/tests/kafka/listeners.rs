@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 
 use model::controller::security::{Role, SecurityChange};
 use node::config::{Config, ExtraListener, Extras, Listener};
+use node::monitor::Finding;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::{
@@ -15,7 +16,7 @@ use crate::kafka::admin::{describe, value};
 use crate::kafka::login::{add_user, secure};
 use crate::support::client::Client;
 use crate::support::free_address;
-use crate::support::node::{Node, ask_for, batch, produce, start_with_extras, until};
+use crate::support::node::{Node, ask_for, batch, produce, start_three_with_extras, start_with_extras, until};
 
 const BROKER: i8 = 4;
 
@@ -148,4 +149,22 @@ async fn an_extra_listener_requires_the_login_and_closes_with_its_node() {
     node.running.stop().await;
     assert!(ann.is_closed().await);
     assert!(tokio::net::TcpStream::connect(at).await.is_err());
+}
+
+#[tokio::test]
+async fn a_restart_without_the_listener_withdraws_its_address() {
+    let told = |node: &Node| Vec::from_iter(node.rooms().cluster.nodes().remove(0).addresses.kafka_extra.into_values());
+    let node = start_with_extras(outer(1, free_address()), |_| {}).await;
+    assert_eq!(told(&node), ["outer1:1"]);
+
+    let node = node.restart(|_| {}).await;
+    until("the new registration", || async { told(&node).is_empty().then_some(()) }).await;
+}
+
+#[tokio::test]
+async fn nodes_that_advertise_one_extra_address_are_found() {
+    let nodes = start_three_with_extras(&outer(1, SocketAddr::from(([127, 0, 0, 1], 0))), |_| {}).await;
+    let is_shared = |found: &Finding| matches!(found, Finding::SharedAddress { address, .. } if address == "outer1:1");
+    until("the finding", || async { nodes[0].rooms().monitor.health().await.iter().any(is_shared).then_some(()) })
+        .await;
 }
