@@ -16,6 +16,8 @@ DEPLOY = REPOSITORY / "deploy"
 BINARY = Path(os.environ["FLOTILLA_BIN"])
 WORK = Path(os.environ["FLOTILLA_WORK"])
 BRIDGE = "10.77.0.254"
+# The bridge's address in a second network. No route leads from one network to the other.
+GATEWAY = "10.78.0.254"
 CLONE_NEWNET = 0x40000000
 
 
@@ -56,13 +58,25 @@ def isolate() -> None:
         address add {BRIDGE}/24 dev hub""")
 
 
-def add_host(number: int) -> str:
-    """Adds a network namespace, named after its address."""
-    address = f"10.77.0.{number}"
+def add_host(number: int, beside: str = BRIDGE) -> str:
+    """Adds a network namespace in the network of `beside`, named after its address."""
+    address = f"{beside.rpartition('.')[0]}.{number}"
+    run("ip", "address", "replace", f"{beside}/24", "dev", "hub")
     run("ip", "netns", "add", address)
     run("ip", "link", "add", f"port{number}", "up", "master", "hub", "type", "veth", "peer", "eth0", "netns", address)
     run("ip", "-n", address, "-batch", "-", input=f"link set lo up\nlink set eth0 up\naddress add {address}/24 dev eth0")
     return address
+
+
+@contextmanager
+def entered(namespace: str) -> Iterator[None]:
+    """Threads and processes that start meanwhile stay in the namespace, and so do a client's sockets."""
+    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as there:
+        assert ctypes.CDLL(None).setns(there.fileno(), CLONE_NEWNET) == 0
+        try:
+            yield
+        finally:
+            assert ctypes.CDLL(None).setns(home.fileno(), CLONE_NEWNET) == 0
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """Builds the image with buildah, and runs it alone, as the compose file says, and as a StatefulSet would. Needs no container engine."""
 
-import ctypes
 import itertools
 import json
 import os
@@ -10,11 +9,10 @@ import subprocess
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from common import BINARY, BRIDGE, CLONE_NEWNET, DEPLOY, WORK, add_host, get, isolate, load, run, succeeds, until
+from common import BINARY, BRIDGE, DEPLOY, GATEWAY, WORK, add_host, entered, get, isolate, load, run, succeeds, until
 from manifests import ALIAS, NODES, SECRET, SET, Pod, published_ports, rendered
 
 RESOLVER = WORK / "resolv.conf"
@@ -48,19 +46,13 @@ class Container:
 
 
 class Outside:
-    """A network namespace with nothing but loopback, from which only published ports lead to the containers."""
+    """A host in another network, from which only published ports lead to the containers."""
 
     def __init__(self) -> None:
-        run("ip", "netns", "add", "outside")
-        run("ip", "-n", "outside", "link", "set", "lo", "up")
-        self.enter = ["nsenter", "--net=/run/netns/outside"]
+        self.namespace = add_host(200, GATEWAY)
+        self.enter = ["nsenter", f"--net=/run/netns/{self.namespace}"]
 
     def publish(self, port: int, target: tuple[str, int]) -> None:
-        def listen() -> socket.socket:
-            with open("/run/netns/outside") as namespace:
-                assert ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0
-            return socket.create_server(("127.0.0.1", port))
-
         def copy(source: socket.socket, sink: socket.socket) -> None:
             with suppress(OSError):
                 while data := source.recv(65536):
@@ -73,9 +65,9 @@ class Outside:
                 for direction in (ends, ends[::-1]):
                     threading.Thread(target=copy, args=direction, daemon=True).start()
 
-        # Only the pool's thread enters the namespace, and the socket stays there.
-        with ThreadPoolExecutor() as pool:
-            threading.Thread(target=serve, args=[pool.submit(listen).result()], daemon=True).start()
+        with entered(self.namespace):
+            listener = socket.create_server(("127.0.0.1", port))
+        threading.Thread(target=serve, args=[listener], daemon=True).start()
 
 
 def add_name(name: str, address: str) -> None:

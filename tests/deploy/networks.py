@@ -1,20 +1,17 @@
 """Kafka clients on two networks, each of which reaches only its own listener, share a group through a killed node."""
 
-import ctypes
 import json
 import os
 import socket
 import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
-from common import BINARY, BRIDGE, CLONE_NEWNET, WORK, add_host, isolate, run, until
+from common import BINARY, BRIDGE, GATEWAY, WORK, add_host, entered, isolate, run, until
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 NODES = 3
 PARTITIONS = 6
-GATEWAY = "10.78.0.254"
 INSIDE = (BRIDGE, 19092)
 OUTSIDE = (GATEWAY, 29092)
 SETTINGS = [
@@ -22,26 +19,6 @@ SETTINGS = [
     "cluster.secret=the secret of two networks",
     f"listeners.kafka_extra=inside://{BRIDGE}:{INSIDE[1]},outside://{GATEWAY}:{OUTSIDE[1]}",
 ]
-
-
-def add_outside() -> str:
-    """Adds a network namespace without a route to the bridge."""
-    run("ip", "netns", "add", "outside")
-    run("ip", "link", "add", "gateway", "up", "type", "veth", "peer", "eth0", "netns", "outside")
-    run("ip", "address", "add", f"{GATEWAY}/24", "dev", "gateway")
-    run("ip", "-n", "outside", "-batch", "-", input="link set eth0 up\naddress add 10.78.0.1/24 dev eth0")
-    return "outside"
-
-
-@contextmanager
-def entered(namespace: str) -> Iterator[None]:
-    """Threads and processes that start meanwhile stay in the namespace, and so do a client's sockets."""
-    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as there:
-        assert ctypes.CDLL(None).setns(there.fileno(), CLONE_NEWNET) == 0
-        try:
-            yield
-        finally:
-            assert ctypes.CDLL(None).setns(home.fileno(), CLONE_NEWNET) == 0
 
 
 class Side:
@@ -111,7 +88,7 @@ def expect(cluster: subprocess.Popen, event: str) -> None:
 if __name__ == "__main__":
     isolate()
     os.environ["FLOTILLA_CONTEXTS"] = f"{WORK}/contexts.toml"
-    inside, outside = add_host(1), add_outside()
+    inside, outside = add_host(1), add_host(2, GATEWAY)
     command = [BINARY, "dev", "--plain", f"--nodes={NODES}", f"--data={WORK}/data", *(f"--set={it}" for it in SETTINGS)]
     cluster = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     expect(cluster, "ready")
