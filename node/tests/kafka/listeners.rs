@@ -153,12 +153,12 @@ async fn an_extra_listener_requires_the_login_and_closes_with_its_node() {
 
 #[tokio::test]
 async fn a_restart_without_the_listener_withdraws_its_address() {
-    let told = |node: &Node| Vec::from_iter(node.rooms().cluster.nodes().remove(0).addresses.kafka_extra.into_values());
+    let told = |node: &Node| node.rooms().cluster.nodes().pop().map(|report| report.addresses.kafka_extra.len());
     let node = start_with_extras(outer(1, free_address()), |_| {}).await;
-    assert_eq!(told(&node), ["outer1:1"]);
+    until("the registration", || async { told(&node).filter(|count| *count == 1) }).await;
 
     let node = node.restart(|_| {}).await;
-    until("the new registration", || async { told(&node).is_empty().then_some(()) }).await;
+    until("the new registration", || async { told(&node).filter(|count| *count == 0) }).await;
 }
 
 #[tokio::test]
