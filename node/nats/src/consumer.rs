@@ -27,6 +27,9 @@ pub struct Consumer {
     /// The user that has made an ephemeral consumer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub maker: Option<String>,
+    /// As [`Ephemeral::yields_name`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub yields_name: bool,
     #[serde(skip)]
     pub ephemeral: Option<Ephemeral>,
     /// The digest of the note.
@@ -150,6 +153,11 @@ impl Consumer {
     /// A durable consumer has no maker, or an update back to an ephemeral one would let that user delete it.
     pub fn with(self, config: Config) -> Self {
         Self { maker: self.maker.filter(|_| config.durable_name.is_empty()), config, ..self }
+    }
+
+    /// Whether a consumer with `config` takes this one's place, rather than updates it.
+    pub fn yields_to(&self, config: &Config) -> bool {
+        self.yields_name && !config.durable_name.is_empty()
     }
 
     pub fn leases(&self) -> Result<Leases> {

@@ -1,7 +1,7 @@
 //! The rights to a consumer: those of its cursor, but a reader, and the deletion of a user's own ephemeral consumer,
 //! need no ACL for the name that a client has made up.
 //! Invariant: both still need the right to read the stream, and an ACL that denies the group refuses both.
-use model::controller::security::{Asker, Authorization, Operation, Resource};
+use model::controller::security::{Authorization, Operation, Resource};
 use model::stream::{Ephemeral, NamedCursorView, Receipt, RetentionPolicy};
 
 use super::{StreamFailure, SubjectSession};
@@ -19,7 +19,7 @@ impl SubjectSession {
     }
 
     /// A log that is no stream of subjects keeps its messages whatever its cursors do.
-    pub fn retention(&self, stream: &StreamHandle) -> RetentionPolicy {
+    fn retention(&self, stream: &StreamHandle) -> RetentionPolicy {
         let image = self.subjects.image.borrow();
         image.subject_stream(stream.queue()).map_or(RetentionPolicy::Limits, |rules| rules.limits.retention)
     }
@@ -84,21 +84,24 @@ impl SubjectSession {
         let ephemeral = match &view {
             Ok(view) => Ephemeral::of(&view.rules),
             // A client must learn that its reader has expired, so that it makes another.
-            Err(_) => Some(Ephemeral { has_acks: false, maker: self.user().map(str::to_owned) }),
+            Err(_) => Some(Ephemeral { has_acks: false, maker: self.user().map(str::to_owned), yields_name: false }),
         };
         Ok((self.authorize_consumer(action, &cursor, ephemeral.as_ref())?, view?))
     }
 
-    /// Whether the consumer is a reader under a name that an ACL gives to the caller, and none to its maker. Clients
-    /// ask for their durable consumer before they create it, and must not take such a reader for it.
-    pub fn is_namesake(&self, cursor: &NamedCursor, view: &NamedCursorView) -> bool {
-        let yields = |it: &Ephemeral| !self.is_open() && it.yields_name(self.retention(&cursor.stream));
-        let ephemeral = Ephemeral::of(&view.rules).filter(|it| yields(it) && !self.has_made(it));
-        let Some(maker) = ephemeral.and_then(|it| it.maker) else { return false };
+    /// Whether the caller may make this consumer only because a reader needs no right to its name.
+    pub fn borrows_name(&self, cursor: &NamedCursor, ephemeral: &Ephemeral) -> bool {
+        !self.is_open()
+            && self.user().is_some()
+            && self.needs_no_group(Operation::Read, cursor, ephemeral)
+            && !self.on_group(Operation::Read, cursor).allows()
+    }
 
-        let maker = Asker { user: &maker, address: None };
-        matches!(self.on_group(Operation::Read, cursor), AccessDecision::Acl(acl) if !acl.is_deny)
-            && !self.access().would_allow(maker, Operation::Read, &group_of(cursor))
+    /// Whether another user's consumer has borrowed a name that an ACL gives to the caller. Clients ask for their
+    /// durable consumer before they create it, and must not take such a reader for it.
+    pub fn is_namesake(&self, cursor: &NamedCursor, view: &NamedCursorView) -> bool {
+        Ephemeral::of(&view.rules).is_some_and(|it| it.yields_name && !self.has_made(&it))
+            && matches!(self.on_group(Operation::Read, cursor), AccessDecision::Acl(acl) if !acl.is_deny)
     }
 
     /// Returns once the receipts are committed. A receipt names no generation, so those for a reader that needs no

@@ -31,7 +31,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let Creation { config, action } = json::parse(request)?;
     let config = config.complete(named.first().copied())?;
     let named_cursor = client.session.stream_for(Read, stream).await?.cursor(&config.name);
-    let new = new_consumer(client, config.clone())?;
+    let new = new_consumer(client, &named_cursor, config.clone())?;
     let cursor = client.session.authorize_consumer(Read, &named_cursor, new.ephemeral.as_ref())?;
     if named.len() > 1 && named[1..].join(".") != config.filter_subject {
         return Err(Failure::new(
@@ -50,7 +50,11 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
-    let view = match Box::pin(to_update(client, &seen, &config)).await {
+    let found = match client.cursors().describe_cursor(&seen).await {
+        Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
+        found => found,
+    };
+    let view = match found {
         Err(StreamError::Refused(StreamRefusal::NoCursor)) if action == "update" => {
             return Err(Failure::new(400, 10149, "consumer does not exist"));
         }
@@ -64,7 +68,9 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         view => view?,
     };
 
-    let known = Consumer::of(&view).map_err(|_| StreamError::Refused(StreamRefusal::Exists))?;
+    // A leader of an earlier release replaces no reader, and an update would inherit what the reader has taken.
+    let known = Consumer::of(&view).ok().filter(|known| !known.yields_to(&config));
+    let known = known.ok_or(StreamError::Refused(StreamRefusal::Exists))?;
     if known.config == config {
         return describe(client, &cursor, &view);
     }
@@ -86,29 +92,13 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
 }
 
-fn new_consumer(client: &Client, config: Config) -> Result<Consumer> {
+fn new_consumer(client: &Client, cursor: &NamedCursor, config: Config) -> Result<Consumer> {
     let maker = client.session.user().map(str::to_owned);
     let new = Consumer { created_ms: client.shared.clock().wall_ms(), maker, ..Consumer::default() }.with(config);
     let rules = Rules { leases: Some(Box::new(new.leases()?)), ..Rules::default() };
-    Ok(Consumer { ephemeral: Ephemeral::of(&rules), ..new })
-}
-
-/// The cursor that `config` would update. For a durable consumer, a reader that yields its name counts as none, unless
-/// its maker turns it into that consumer.
-async fn to_update(
-    client: &Client,
-    cursor: &Permit<Describe, NamedCursor>,
-    config: &Config,
-) -> std::result::Result<NamedCursorView, StreamError> {
-    let view = client.cursors().describe_cursor(cursor).await?;
-    let yields = |known: Consumer| {
-        let is_turned = known.maker.as_deref() == client.session.user() && config.check_update(&known.config).is_ok();
-        !is_turned && known.ephemeral.is_some_and(|it| it.yields_name(client.session.retention(&cursor.stream)))
-    };
-    if !config.durable_name.is_empty() && Consumer::of(&view).is_ok_and(yields) {
-        return Err(StreamRefusal::NoCursor.into());
-    }
-    Ok(view)
+    let ephemeral = Ephemeral::of(&rules);
+    let yields_name = ephemeral.as_ref().is_some_and(|it| client.session.borrows_name(cursor, it));
+    Ok(Consumer { yields_name, ephemeral, ..new })
 }
 
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages

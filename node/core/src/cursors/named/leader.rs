@@ -222,7 +222,7 @@ impl Cursors {
         let start = self.start_at(handle, from).await?;
         let yielding = handle.machine(|machine| {
             let (which, known) = machine.stream().cursor(&name)?;
-            Ephemeral::of(known.rules())?.yields_name(machine.stream().limits().retention).then_some(which)
+            Ephemeral::of(known.rules())?.yields_name.then_some(which)
         })?;
         let replaced = yielding.filter(|_| Ephemeral::of(&rules).is_none());
         let open = handle.change(Command::Open { name, token, start, rules: Named(rules) });
