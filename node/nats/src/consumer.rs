@@ -17,7 +17,7 @@ const ECHOED: [&str; 5] = ["description", "mem_storage", "metadata", "num_replic
 const SECOND: i64 = 1_000 * json::NANOS_PER_MS;
 /// The pending messages of a consumer that sets no limit; more would fill its cursor.
 const PENDING_MAX: u64 = 100_000;
-const NOTE_BYTES_MAX: usize = 4 << 10;
+const CONFIG_BYTES_MAX: usize = 4 << 10;
 
 /// What a cursor's note holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -169,7 +169,8 @@ impl Consumer {
             _ => &acks.backoff,
         };
 
-        let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
+        let fits = serde_json::to_string(&self.config).is_ok_and(|config| config.len() <= CONFIG_BYTES_MAX);
+        let note = serde_json::to_string(self).ok().filter(|_| fits);
         Ok(Leases {
             ack_wait_ms: times.iter().filter_map(|nanos| json::ms(*nanos)).collect(),
             pending_max: json::limit(acks.max_ack_pending).unwrap_or(PENDING_MAX).min(PENDING_MAX),
@@ -177,8 +178,9 @@ impl Consumer {
             is_cumulative: acks.ack_policy == AckPolicy::All,
             expires_ms: json::ms(*inactive_threshold),
             pushes_to: Some(push.deliver_subject.clone()).filter(|subject| !subject.is_empty()),
-            protocol_config: note
-                .ok_or_else(|| Failure::consumer_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?,
+            protocol_config: note.ok_or_else(|| {
+                Failure::consumer_config(format!("a configuration may have {CONFIG_BYTES_MAX} bytes"))
+            })?,
             consumers_max: None,
         })
     }
