@@ -35,6 +35,8 @@ pub struct Consumer {
     /// The digest of the note.
     #[serde(skip)]
     pub digest: u128,
+    #[serde(skip)]
+    pub generation: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -147,7 +149,8 @@ impl Consumer {
     pub fn of(view: &NamedCursorView) -> Result<Self> {
         let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.protocol_config;
         let consumer: Self = serde_json::from_str(note).map_err(|_| Failure::no_consumer())?;
-        Ok(Self { digest: digest(&[note.as_bytes()]), ephemeral: Ephemeral::of(&view.rules), ..consumer })
+        let ephemeral = Ephemeral::of(&view.rules);
+        Ok(Self { digest: digest(&[note.as_bytes()]), generation: view.generation, ephemeral, ..consumer })
     }
 
     /// A durable consumer has no maker, or an update back to an ephemeral one would let that user delete it.

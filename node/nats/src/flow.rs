@@ -179,7 +179,10 @@ impl Flow<'_> {
         }
         drop((handover, turn, budget));
 
-        if !receipts.is_empty() {
+        if consumer.yields_name {
+            // A durable consumer may have replaced this one while the client was behind.
+            Box::pin(client.cursors().settle_generation(&permit, consumer.generation, &receipts)).await?;
+        } else if !receipts.is_empty() {
             client.cursors().settle_leases(&permit, &receipts).await?;
         }
         futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;

@@ -72,6 +72,7 @@ fn calls() {
             Skip: CursorCall::Skip(Ranges::of([(5, 300)]));
             SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
             GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
+            SettleGeneration: CursorCall::SettleGeneration { generation: 70_000, receipts: Vec::new() };
         });
     });
 }

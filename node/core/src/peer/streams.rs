@@ -91,6 +91,11 @@ pub enum CursorCall {
     },
     /// From storage level 5 on.
     GiveBack(Named<Unsent>),
+    /// As `Settle`, but spares a successor. From storage level 5 on.
+    SettleGeneration {
+        generation: u64,
+        receipts: Vec<Receipt>,
+    },
 }
 
 /// A step of filling a stream from a backup. Each may be repeated.
@@ -314,6 +319,7 @@ impl CursorCall {
             Self::Describe | Self::Consumers { .. } | Self::Pending(_) => false,
             Self::Configure(_) | Self::Revive(_) | Self::Close { .. } | Self::GiveBack(_) => false,
             Self::Pull { .. } | Self::Settle(_) | Self::Skip(_) | Self::SetRules { .. } => false,
+            Self::SettleGeneration { .. } => false,
         }
     }
 

@@ -224,7 +224,7 @@ impl Cursors {
         self.view_of(cursor).await
     }
 
-    async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
+    pub(super) async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let mut views = self.views(&cursor.stream, cursor.call(CursorCall::Describe)).await?;
         views.pop().ok_or(StreamRefusal::NoCursor.into())
     }

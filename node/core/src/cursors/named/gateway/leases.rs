@@ -3,7 +3,7 @@
 use model::cursor::ackset::Ranges;
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Receipt, Rules};
+use model::stream::{Receipt, Rules, StreamRefusal};
 
 use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
@@ -76,6 +76,28 @@ impl Cursors {
     ) -> Result<(), StreamError> {
         for some in receipts.chunks(PAGE_MAX).chain(receipts.is_empty().then_some(receipts)) {
             self.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec()))).await?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::settle_leases`], but fails rather than settle the messages of a later cursor of the same name. A
+    /// leader at storage level 4 may not know that call, so there the gateway looks first.
+    pub async fn settle_generation(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        generation: u64,
+        receipts: &[Receipt],
+    ) -> Result<(), StreamError> {
+        let is_known = self.image().require(Level::V5).is_ok();
+        for some in receipts.chunks(PAGE_MAX) {
+            let call = if is_known {
+                CursorCall::SettleGeneration { generation, receipts: some.to_vec() }
+            } else if self.view_of(cursor).await?.generation == generation {
+                CursorCall::Settle(some.to_vec())
+            } else {
+                return Err(StreamRefusal::NoCursor.into());
+            };
+            self.call(&cursor.stream, cursor.call(call)).await?;
         }
         Ok(())
     }

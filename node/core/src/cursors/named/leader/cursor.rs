@@ -110,6 +110,10 @@ impl Cursors {
                 handle.note_use(name, Duration::ZERO);
                 handle.settle(which, receipts).await.map(|_| Outcome::Changed(0))?
             }
+            CursorCall::SettleGeneration { generation, receipts } => {
+                handle.note_use(name, Duration::ZERO);
+                handle.settle(CursorRef { generation, ..which }, receipts).await.map(|_| Outcome::Changed(0))?
+            }
             CursorCall::GiveBack(unsent) => change(Change::GiveBack(unsent)).await?,
             CursorCall::Skip(ranges) => change(Change::Skip(ranges)).await?,
             CursorCall::Claim { claim, token } => self.claim_here(handle, which, claim, token).await?,
