@@ -105,18 +105,26 @@ impl Access {
 
     /// Whether a closed cluster would allow it.
     pub(crate) fn has_rights(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
+        self.allows_all(operation, guarded, |security, right| self.judge_caller(caller, security, right))
+    }
+
+    /// As [`Self::has_rights`], for a user that is not the caller.
+    pub(crate) fn would_allow(&self, asker: Asker<'_>, operation: Operation, guarded: &dyn Guarded) -> bool {
+        self.allows_all(operation, guarded, |security, right| self.judge(security, asker, right))
+    }
+
+    fn allows_all(
+        &self,
+        operation: Operation,
+        guarded: &dyn Guarded,
+        judge: impl Fn(&Security, &Right<'_>) -> AccessDecision,
+    ) -> bool {
         let image = self.image();
         let mut rights = guarded.rights(operation, &image);
         if self.switches().is_strict {
             rights.extend(guarded.strict_rights(operation, &image));
         }
-        rights.into_iter().all(|right| self.judge_caller(caller, image.security(), &placed(right, &image)).allows())
-    }
-
-    /// As [`Self::has_rights`], for a user that is not the caller.
-    pub(crate) fn would_allow(&self, asker: Asker<'_>, operation: Operation, guarded: &dyn Guarded) -> bool {
-        let image = self.image();
-        guarded.rights(operation, &image).iter().all(|right| self.judge(image.security(), asker, right).allows())
+        rights.into_iter().all(|right| judge(image.security(), &placed(right, &image)).allows())
     }
 
     /// What decides about the caller's right in a closed cluster.
