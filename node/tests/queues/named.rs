@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::controller::topology::Arguments;
-use model::stream::{Id, Leases, Rules, Terms, WantedId};
+use model::stream::{Id, LeaseVerdict, Leases, Receipt, Rules, StreamRefusal, Terms, WantedId};
 use node::access::{Caller, Permit};
 use node::cursors::{
     ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
@@ -81,6 +81,26 @@ async fn a_take_that_gets_no_answer_is_given_back() {
         (page.entries.len() == 1).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receipts() {
+    let node = start().await;
+    let cursors = node.rooms().queues.cursors();
+    let stream = create(node.rooms(), "jobs").await;
+    append(node.rooms(), &stream, "job").await;
+    let cursor = Permit::node(stream.cursor("workers"));
+    let seen = Permit::node(stream.cursor("workers"));
+
+    let protocol_config = r#"{"config": {"ack_policy": "none"}, "yields_name": true}"#.to_owned();
+    let leases = Leases { expires_ms: Some(600_000), protocol_config, ..Leases::default() };
+    let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
+    cursors.open_with(&cursor, CursorStart::Offset(0), rules, None).await.expect("a reader");
+    let reader = cursors.describe_cursor(&seen).await.expect("a view").generation;
+    cursors.open_group(&cursor, CursorStart::Offset(0)).await.expect("a group");
+
+    let receipts = [Receipt { offset: 0, deliveries: 1, verdict: LeaseVerdict::Accept }];
+    assert_eq!(cursors.settle_generation(&cursor, reader, &receipts).await, Err(StreamRefusal::NoCursor.into()));
 }
 
 /// Kills all nodes but the one with this id.
