@@ -308,6 +308,13 @@ groups:
         annotations:
           summary: "A node shows a certificate that has expired or is not valid yet, so TLS clients refuse it. `flotilla cluster health` names the node and the certificate."
           runbook: docs/runbook.md#a-certificate-ends-soon
+      - alert: RulesLenient
+        expr: flotilla:findings{kind="lenient_rules"} > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The cluster is closed but not strict, so a grant alone opens the streams of Redis and NATS. Finalize the upgrade, read `flotilla acl missing`, and run `flotilla acl mode closed` again."
+          runbook: docs/runbook.md#the-rules-are-lenient
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m
