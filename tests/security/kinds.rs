@@ -98,6 +98,7 @@ fn each_door_and_acl_check_guard_each_kind_of_log_as_the_table_says() {
     assert!(is_served());
     site.as_owner(&format!("acl rm {rule}"));
     assert!(!is_served());
+    assert_has(&site.as_owner("acl allow none read --streams-of shpo"), "there is no virtual host \"shpo\"");
 }
 
 impl Log {

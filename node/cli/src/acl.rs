@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::output::{Format, note, print, table, warn};
+use super::queue::absent;
 use super::security::say;
 use super::{Admin, Output, delete, get, post, segment};
 
@@ -151,8 +152,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let format = options.output.output;
     match options.verb {
         Verb::Ls { name } => ls(address, format, name.as_deref()).await?,
-        Verb::Allow(rule) => add(address, format, &rule.acls(false)).await?,
-        Verb::Deny(rule) => add(address, format, &rule.acls(true)).await?,
+        Verb::Allow(rule) => add(address, format, &rule, false).await?,
+        Verb::Deny(rule) => add(address, format, &rule, true).await?,
         Verb::Rm { rule, deny } => {
             let acls = rule.acls(deny);
             say(format, &delete(address, "/v1/acls", &json!(acls)).await?.json()?, &lines("removed", &acls))?;
@@ -227,10 +228,14 @@ pub async fn warn_if_lenient(address: &str) {
     }
 }
 
-async fn add(address: &str, format: Format, acls: &[AclEntry]) -> anyhow::Result<()> {
+async fn add(address: &str, format: Format, rule: &Rule, deny: bool) -> anyhow::Result<()> {
+    let acls = rule.acls(deny);
     let is_closed = is_closed(address).await?;
-    say(format, &post(address, "/v1/acls", &json!(acls)).await?.json()?, &lines("added", acls))?;
-    if !is_closed && acls.iter().any(|acl| acl.deny) {
+    say(format, &post(address, "/v1/acls", &json!(acls)).await?.json()?, &lines("added", &acls))?;
+    for vhost in rule.streams_of.iter().filter(|vhost| *vhost != ANY) {
+        absent::vhost(address, vhost).await;
+    }
+    if deny && !is_closed {
         warn("nothing is refused until `flotilla acl mode closed`");
     }
     Ok(())
@@ -326,12 +331,15 @@ fn script(missing: &[MissingRight]) -> String {
     let one_line =
         |text: &str| text.replace(|sign: char| sign.is_control() || (sign.is_whitespace() && sign != ' '), "?");
     let mut by_command = BTreeMap::<_, String>::new();
-    for MissingRight { user, address, action, why, command, warning, .. } in missing {
+    for MissingRight { user, address, action, why, served, command, warning, .. } in missing {
         // The names of an entry with a command hold no quote, so a pattern's `>` stays within quotes.
         let action = only(action, if command.is_some() { " '._-/@:*#>" } else { " '._-/@:*#" });
         let why = one_line(why);
         let comments = by_command.entry((user, command)).or_default();
         *comments += &format!("# {} from {address} asks to {action}: {why}\n", only(user, " ._-/@:=,"));
+        if *served {
+            *comments += "# This is served until the cluster is strict.\n";
+        }
         if let Some(warning) = warning {
             *comments += &format!("# Warning: {}.\n", one_line(warning));
         }

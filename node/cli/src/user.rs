@@ -123,7 +123,7 @@ struct Place {
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum Role {
-    /// Only messages, through Kafka and AMQP
+    /// Only messages, at the ports for clients
     None,
     /// Also RabbitMQ's /api, as scalers need it
     Management,
@@ -205,7 +205,8 @@ async fn ls(address: &str, format: Format) -> anyhow::Result<()> {
     print(format, &users, |users| {
         let row = |user: &UserReport| {
             let logins = if user.mechanisms.is_empty() { "certificate".to_owned() } else { user.mechanisms.join(", ") };
-            [user.name.clone(), user.role.as_deref().unwrap_or("none").to_owned(), logins]
+            let impersonates = if user.tags.iter().any(|tag| tag == "impersonator") { ", impersonator" } else { "" };
+            [user.name.clone(), format!("{}{impersonates}", user.role.as_deref().unwrap_or("none")), logins]
         };
         table(["USER", "ROLE", "LOGS IN BY"], &users.iter().map(row).collect::<Vec<_>>())
     })

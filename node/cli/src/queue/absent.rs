@@ -11,7 +11,7 @@ const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchang
 /// The most binding keys that a warning offers.
 const KEYS_SHOWN: usize = 5;
 
-/// For a list that is empty.
+/// For a list that is empty, and for a rule.
 pub async fn vhost(address: &str, name: &str) {
     let Some(vhosts) = listed::<VhostReport>(address, "/v1/vhosts").await else { return };
     if vhosts.iter().all(|vhost| vhost.name != name) {
