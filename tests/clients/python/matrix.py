@@ -32,12 +32,13 @@ def describe(client):
     topic = topic_name(client.name, "admin")
     create(client, topic, PARTITIONS, {})
     expect("listed", topic in client.topics(), True)
-    described = client.describe(topic)
-    expect("partitions", sorted(described), list(range(PARTITIONS)))
     nodes = client.brokers()
-    for partition, (leader, replicas, in_sync) in described.items():
-        expect(f"leader of partition {partition} is a broker", leader in nodes, True)
-        expect(f"replicas of partition {partition}", (replicas, in_sync), (REPLICATION, REPLICATION))
+    # Each description may come from another broker, which may not have heard of every leader yet.
+    eventually(
+        "each partition's leader is a broker, and its replicas are in sync",
+        lambda: {p: (leader in nodes, replicas, in_sync) for p, (leader, replicas, in_sync) in client.describe(topic).items()},
+        {p: (True, REPLICATION, REPLICATION) for p in range(PARTITIONS)},
+    )
     expect_error(client, "create twice", TOPIC_ALREADY_EXISTS, lambda: client.create(topic, PARTITIONS, {}))
     client.delete(topic)
     eventually("listed after deletion", lambda: topic in client.topics(), False)
