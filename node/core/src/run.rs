@@ -49,7 +49,14 @@ pub enum Error {
     #[error("{0}")]
     Internal(String),
     #[error("tls.certificate, tls.key or tls.client_ca: {0}")]
-    Certificate(#[from] crate::seams::tls::Error),
+    Certificate(crate::seams::tls::Error),
+}
+
+/// Not by `#[from]`: as a source, the cause would be printed twice.
+impl From<crate::seams::tls::Error> for Error {
+    fn from(error: crate::seams::tls::Error) -> Self {
+        Self::Certificate(error)
+    }
 }
 
 /// Where a running node listens.
