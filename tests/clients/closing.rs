@@ -80,10 +80,14 @@ fn work(programs: &mut [Program], when: &str) {
     }
 }
 
-fn restart(servers: &Servers, programs: Vec<Program>) -> Vec<Program> {
+fn finish(programs: Vec<Program>) {
     for program in programs {
         program.finish();
     }
+}
+
+fn restart(servers: &Servers, programs: Vec<Program>) -> Vec<Program> {
+    finish(programs);
     start(servers)
 }
 
@@ -126,6 +130,7 @@ fn working_clients_go_from_an_open_cluster_to_a_closed_one_by_the_manual() {
     for client in &CLIENTS {
         reads_no_other_subject_or_stream(servers, client);
     }
+    finish(programs);
 }
 
 /// Every user tries the logs of the clients of Kafka, AMQP and Redis, each through its door.
