@@ -44,6 +44,25 @@ async fn requests_and_bytes_read_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_get_reads_little_of_the_log_beyond_its_message() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"]}));
+    for _ in 0..60 {
+        client.request(Message::new("jobs", &"x".repeat(1_000))).unwrap();
+    }
+
+    let entries_read = || metric(&node, "flotilla_tail_entries_total") + metric(&node, "flotilla_cold_entries_total");
+    // The node reads entries for its own ends too, so one quiet get is enough.
+    let has_read_few = (0..100).any(|_| {
+        let before = entries_read();
+        assert_eq!(client.ask("STREAM.MSG.GET.jobs", &json!({"seq": 1}))["message"]["seq"], 1);
+        (1..20).contains(&(entries_read() - before))
+    });
+    assert!(has_read_few);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_log_of_any_name_is_delivered_and_acknowledged() {
     let node = start_with_doors(Formats::OURS).await;
     let rooms = node.rooms();

@@ -1,6 +1,8 @@
 //! Scans the live batches of a log in offset order, whether they are in their original entry or compaction moved them.
 //! Invariants: if the log changes during a scan, the position is looked up again; no batch is visited twice; a
 //! successful scan has reached its end, however much was deleted meanwhile.
+use std::ops::Range;
+
 use model::command::Payload;
 use model::partition::{PartitionMachine, ReadPosition, moved_batches};
 use model::record::LiveBatch;
@@ -16,6 +18,8 @@ use crate::router::LocalPartition;
 const STEP_BYTES: usize = 256 << 10;
 /// Bytes read from the log in one step, at most.
 const STEP_BYTES_MAX: usize = 1 << 20;
+/// What the first step for known offsets reads beyond their estimated size.
+const SPARE_BYTES: usize = 2 << 10;
 
 /// How far a scan is.
 struct Scan {
@@ -37,10 +41,44 @@ impl Log {
         from: i64,
         upto: u64,
         max_bytes: usize,
-        mut visit: impl FnMut(LiveBatch) -> Step + Send,
+        visit: impl FnMut(LiveBatch) -> Step + Send,
     ) -> Result<Option<ReadPosition>, Error> {
         let step_bytes = max_bytes.clamp(STEP_BYTES, STEP_BYTES_MAX);
-        let mut scan = Scan { want: from, place: place(local, from)?, step_bytes };
+        let scan = Scan { want: from, place: place(local, from)?, step_bytes };
+        self.run_scan(local, scan, upto, step_bytes, visit).await
+    }
+
+    /// Like `scan`, for a visitor that will stop at about the end of `offsets`. The first read is sized by the log's
+    /// mean record, so that a few records do not cost a whole step.
+    ///
+    /// # Errors
+    /// As `scan`.
+    pub(crate) async fn scan_offsets(
+        &self,
+        local: &LocalPartition,
+        offsets: Range<i64>,
+        upto: u64,
+        max_bytes: usize,
+        visit: impl FnMut(LiveBatch) -> Step + Send,
+    ) -> Result<Option<ReadPosition>, Error> {
+        let step_max = max_bytes.clamp(STEP_BYTES, STEP_BYTES_MAX);
+        let place = place(local, offsets.start)?;
+        let mean = local.raft().partition(mean_record_bytes).unwrap_or(0);
+        let estimate = mean.saturating_mul(offsets.end.abs_diff(place.offset)).min(step_max as u64) as usize;
+
+        let scan = Scan { want: offsets.start, place, step_bytes: step_max.min(estimate + SPARE_BYTES) };
+        self.run_scan(local, scan, upto, step_max, visit).await
+    }
+
+    /// Each step reads twice as much as the last, up to `step_max`, unless the visitor says how much it wants.
+    async fn run_scan(
+        &self,
+        local: &LocalPartition,
+        mut scan: Scan,
+        upto: u64,
+        step_max: usize,
+        mut visit: impl FnMut(LiveBatch) -> Step + Send,
+    ) -> Result<Option<ReadPosition>, Error> {
         while scan.place.end.is_some() || scan.place.index <= upto {
             let Some(entries) = self.entries(local, &scan, upto).await? else {
                 let before = std::mem::replace(&mut scan.place, place(local, scan.want)?);
@@ -50,6 +88,7 @@ impl Log {
                 }
                 continue;
             };
+            scan.step_bytes = step_max.min(2 * scan.step_bytes);
             let goes_on = local.raft().partition(|machine| scan.walk(machine, &entries, &mut visit));
             if !goes_on.ok_or(Error::UnknownPartition)?? {
                 break;
@@ -181,6 +220,11 @@ fn place(local: &LocalPartition, offset: i64) -> Result<ReadPosition, Error> {
     let near = local.recall(offset).filter(|_| place.end.is_none());
     let near = near.map(|(offset, index)| ReadPosition { offset, index, end: None });
     Ok(near.filter(|near| near.offset >= place.offset && near.index > place.index).unwrap_or(place))
+}
+
+/// The bytes of the log for each of its offsets, rounded up.
+fn mean_record_bytes(machine: &PartitionMachine) -> u64 {
+    machine.size_bytes().div_ceil(machine.next_offset().abs_diff(machine.log_start()).max(1))
 }
 
 fn nowhere(local: &LocalPartition, offset: i64) -> Error {

@@ -52,6 +52,12 @@ impl Reading<'_> {
         if self.is_full() { Step::StopAfter } else { Step::Next }
     }
 
+    /// The last wanted offset that a scan from `from` reaches without a wide gap.
+    fn last_near(&self, from: i64) -> i64 {
+        let mut runs = self.wanted[self.at..].chunk_by(|earlier, later| later.abs_diff(*earlier) <= GAP_MAX as u64);
+        runs.next().and_then(|run| run.last().copied()).unwrap_or(from)
+    }
+
     fn miss(&mut self) {
         self.found.missing.extend(self.wanted.get(self.at));
         self.at += 1;
@@ -85,8 +91,13 @@ impl Cursors {
                 return Err(Error::OffsetNotAvailable);
             }
             let before = reading.at;
-            let resume =
-                self.0.log.scan_kept(local, from, bounds.applied, bytes_max, |batch| reading.take(&batch)).await?;
+            let near = from..reading.last_near(from).saturating_add(1);
+            let scan = self.0.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(&batch));
+            let resume = match scan.await {
+                // The next round misses the records that were deleted during the scan.
+                Err(Error::OffsetOutOfRange { log_start, .. }) if from < log_start => continue,
+                scanned => scanned?,
+            };
             if let Some(place) = resume {
                 local.remember(place.offset, place.index);
             }
