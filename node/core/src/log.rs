@@ -34,7 +34,7 @@ pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub use read::bytes_of;
-pub(crate) use read::{bounds, placed};
+pub(crate) use read::{bounds, placed, placed_in};
 pub use search::{NoPartition, Search, SearchError, chosen_partitions};
 pub use tail::{FOLLOWED_MAX, Tail};
 pub use types::*;

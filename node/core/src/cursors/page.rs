@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use model::record::BatchFacts;
 use model::stream::Position;
 use model::subject;
@@ -12,6 +12,7 @@ use wire::kafka::batch::Record;
 use super::{Cursors, ReadWatermark};
 use crate::base::message::ROUTING_KEY;
 use crate::base::message::unpacker::Unpacker;
+use crate::log::placed_in;
 use crate::peer::streams::{CallError, Packed};
 use crate::router::LocalPartition;
 
@@ -68,19 +69,22 @@ impl Cursors {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Fetched, CallError> {
-        let found = self.records(local, wanted, bytes_max).await.map_err(|_| CallError::Retry)?;
+        let found = self.stored_batches(local, wanted, bytes_max).await.map_err(|_| CallError::Retry)?;
         let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
 
         let mut unpacker = Unpacker::default();
         let mut records = Vec::with_capacity(found.batches.len());
-        let mut last_base = None;
-        for (offset, (base, batch)) in found.batches {
-            if last_base.replace(base) != Some(base) && unpacker.is_spent() {
-                stopped_at = Some(offset);
+        let mut buffer = BytesMut::with_capacity(found.batches.iter().map(|(_, stored)| stored.bytes.len()).sum());
+        for (offsets, stored) in found.batches {
+            if unpacker.is_spent() {
+                stopped_at = offsets.first().copied();
                 break;
             }
+            let batch = placed_in(&mut buffer, &stored);
             let time_ms = BatchFacts::read_thinned(&batch).map_or(0, |facts| facts.max_timestamp);
-            records.extend(unpacker.record(&batch, offset).map(|record| (record, time_ms, batch)));
+            for offset in offsets {
+                records.extend(unpacker.record(&batch, *offset).map(|record| (record, time_ms, batch.clone())));
+            }
         }
 
         // The ids of records that were trimmed or removed during the read are forgotten.

@@ -131,7 +131,13 @@ pub fn bytes_of(batches: &[LiveBatch]) -> usize {
 
 /// The batch as clients get it: base offset and leader epoch lie outside the checksum.
 pub(crate) fn placed(batch: &LiveBatch) -> Bytes {
-    let mut bytes = BytesMut::from(&batch.bytes[..]);
+    placed_in(&mut BytesMut::with_capacity(batch.bytes.len()), batch)
+}
+
+/// As [`placed`], cut from the capacity of an empty buffer, so that the batches of a page share one allocation.
+pub(crate) fn placed_in(buffer: &mut BytesMut, batch: &LiveBatch) -> Bytes {
+    buffer.extend_from_slice(&batch.bytes);
+    let mut bytes = buffer.split();
     if bytes.len() >= 16 {
         bytes[..8].copy_from_slice(&batch.base_offset.to_be_bytes());
         bytes[12..16].copy_from_slice(&batch.leader_epoch.to_be_bytes());

@@ -11,7 +11,7 @@ use crate::router::LocalPartition;
 /// A scan reads through gaps of up to this many records rather than start again.
 const GAP_MAX: i64 = 64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::cursors) struct Found {
     /// By offset: the base offset of its batch, and the batch as clients get it.
     pub(in crate::cursors) batches: BTreeMap<i64, (i64, Bytes)>,
@@ -21,17 +21,26 @@ pub(in crate::cursors) struct Found {
     pub(in crate::cursors) upto: i64,
 }
 
+/// As [`Found`], with the batches as the log has them.
+#[derive(Default)]
+pub(in crate::cursors) struct Located<'a> {
+    /// Ascending, each with the wanted offsets that it holds.
+    pub(in crate::cursors) batches: Vec<(&'a [i64], StoredBatch)>,
+    missing: Vec<i64>,
+    pub(in crate::cursors) upto: i64,
+}
+
 struct Reading<'a> {
     wanted: &'a [i64],
     /// The index of the next offset in `wanted`.
     at: usize,
     bytes: usize,
     bytes_max: usize,
-    found: Found,
+    found: Located<'a>,
 }
 
 impl Reading<'_> {
-    fn take(&mut self, batch: &StoredBatch) -> Step {
+    fn take(&mut self, batch: StoredBatch) -> Step {
         while self.wanted.get(self.at).is_some_and(|offset| *offset < batch.base_offset) {
             self.miss();
         }
@@ -44,11 +53,10 @@ impl Reading<'_> {
             return Step::Stop;
         }
         self.bytes += batch.bytes.len();
-        let placed = placed(batch);
-        while let Some(offset) = self.wanted.get(self.at).filter(|offset| **offset < batch.next_offset) {
-            self.found.batches.insert(*offset, (batch.base_offset, placed.clone()));
-            self.at += 1;
-        }
+        let left = &self.wanted[self.at..];
+        let held = left.iter().take_while(|offset| **offset < batch.next_offset).count();
+        self.found.batches.push((&left[..held], batch));
+        self.at += held;
         if self.is_full() { Step::StopAfter } else { Step::Next }
     }
 
@@ -79,7 +87,23 @@ impl Cursors {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Found, Error> {
-        let mut reading = Reading { wanted, at: 0, bytes: 0, bytes_max, found: Found::default() };
+        let located = self.stored_batches(local, wanted, bytes_max).await?;
+        let mut batches = BTreeMap::new();
+        for (offsets, stored) in located.batches {
+            let batch = placed(&stored);
+            batches.extend(offsets.iter().map(|offset| (*offset, (stored.base_offset, batch.clone()))));
+        }
+        Ok(Found { batches, missing: located.missing, upto: located.upto })
+    }
+
+    /// As [`Self::records`], without a copy.
+    pub(in crate::cursors) async fn stored_batches<'a>(
+        &self,
+        local: &LocalPartition,
+        wanted: &'a [i64],
+        bytes_max: usize,
+    ) -> Result<Located<'a>, Error> {
+        let mut reading = Reading { wanted, at: 0, bytes: 0, bytes_max, found: Located::default() };
         while !reading.is_full() {
             let bounds = bounds(local)?;
             let from = wanted[reading.at];
@@ -92,7 +116,7 @@ impl Cursors {
             }
             let before = reading.at;
             let near = from..reading.last_near(from).saturating_add(1);
-            let scan = self.0.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(&batch));
+            let scan = self.0.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(batch));
             let resume = match scan.await {
                 // The next round misses the records that were deleted during the scan.
                 Err(Error::OffsetOutOfRange { log_start, .. }) if from < log_start => continue,
