@@ -1,6 +1,6 @@
 //! Frames between nodes:
 //! `length u32 | kind u8 | service u8 | id u64 | group u32 | head u32 | parts u32 | part lengths | head | parts`,
-//! little-endian. Payload parts are slices on both sides: never copied for the frame, never decoded here. Invariant:
+//! little-endian. Payload parts are never decoded here, and only small ones are copied for the frame. Invariant:
 //! every length is checked against the frame's length, and that against a limit, before anything is allocated.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -18,6 +18,8 @@ pub const BOOTSTRAP_FRAME_BYTES_MAX: usize = 256 << 10;
 const STALL_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the fixed fields after the length.
 const FIXED_BYTES: usize = 22;
+/// Parts up to this size are joined. One write takes 64 slices, so a page of small batches would need many writes.
+const COPIED_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -66,23 +68,36 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// The frame as slices to write; only the head is copied.
+    /// The frame as slices to write; the head and the small parts are copied.
     pub fn encode(self) -> Vec<Bytes> {
         let parts: usize = self.body.iter().map(Bytes::len).sum();
         let length = FIXED_BYTES + 4 * self.body.len() + self.head.len() + parts;
-        let mut start = BytesMut::with_capacity(4 + length - parts);
-        start.put_u32_le(length as u32);
-        start.put_u8(self.kind as u8);
-        start.put_u8(self.service as u8);
-        start.put_u64_le(self.id);
-        start.put_u32_le(self.group);
-        start.put_u32_le(self.head.len() as u32);
-        start.put_u32_le(self.body.len() as u32);
-        self.body.iter().for_each(|part| start.put_u32_le(part.len() as u32));
-        start.put_slice(&self.head);
-        let mut slices = Vec::with_capacity(1 + self.body.len());
-        slices.push(start.freeze());
-        slices.extend(self.body.into_iter().filter(|part| !part.is_empty()));
+        let uncopied: usize = self.body.iter().map(Bytes::len).filter(|bytes| *bytes > COPIED_BYTES_MAX).sum();
+        let mut copied = BytesMut::with_capacity(4 + length - uncopied);
+        copied.put_u32_le(length as u32);
+        copied.put_u8(self.kind as u8);
+        copied.put_u8(self.service as u8);
+        copied.put_u64_le(self.id);
+        copied.put_u32_le(self.group);
+        copied.put_u32_le(self.head.len() as u32);
+        copied.put_u32_le(self.body.len() as u32);
+        self.body.iter().for_each(|part| copied.put_u32_le(part.len() as u32));
+        copied.put_slice(&self.head);
+
+        let mut slices = Vec::new();
+        for part in self.body {
+            if part.len() <= COPIED_BYTES_MAX {
+                copied.put_slice(&part);
+                continue;
+            }
+            if !copied.is_empty() {
+                slices.push(copied.split().freeze());
+            }
+            slices.push(part);
+        }
+        if !copied.is_empty() {
+            slices.push(copied.freeze());
+        }
         slices
     }
 
@@ -248,6 +263,15 @@ mod tests {
         }
         writer.await.unwrap().unwrap();
         assert!(read_length(&mut far, 10).await.unwrap().is_none());
+    }
+
+    #[test]
+    fn small_parts_share_a_slice_and_keep_their_order() {
+        let [small, large] = [10, 5_000].map(|bytes| Bytes::from(vec![bytes as u8; bytes]));
+        let body = vec![small.clone(), small.clone(), large.clone(), large, small.clone(), small];
+        let slices = sample(body.clone()).encode();
+        assert_eq!(slices.len(), 4);
+        assert_eq!(Frame::decode(Bytes::from(slices.concat()).slice(4..)).unwrap().body, body);
     }
 
     #[tokio::test]
