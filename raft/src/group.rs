@@ -22,6 +22,7 @@ use storage::{Reader, Writer};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, unconstrained};
 
+use crate::confirmations::Confirmations;
 use crate::digests::StateDigest;
 use crate::gate::Gate;
 use crate::published::Published;
@@ -71,6 +72,7 @@ struct Inner {
     host: Host,
     published: Arc<Published>,
     reads: Arc<Reads>,
+    confirmations: Confirmations,
     sleep_state: Arc<SleepState>,
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
@@ -134,6 +136,7 @@ impl Group {
             host,
             published,
             reads,
+            confirmations: Confirmations::default(),
             sleep_state,
             status,
             watcher,
@@ -412,7 +415,7 @@ impl Group {
     }
 
     /// Confirms leadership with a quorum (ReadIndex) and waits until every entry committed before the call is applied
-    /// here. Returns the read index.
+    /// here. Returns the read index. Calls that wait together share one round of heartbeats.
     ///
     /// # Errors
     /// `NotLeader`, or `Closed`.
@@ -420,6 +423,10 @@ impl Group {
         if planted::is(Bug::EndWithoutQuorum) {
             return Ok(*self.applied().borrow());
         }
+        self.inner.confirmations.next(self.clone().confirm_read().boxed()).await
+    }
+
+    async fn confirm_read(self) -> Result<u64, ProposeError> {
         if tokio::time::timeout(QUORUM_CONTACT, self.sleep_state().doubt_ended()).await.is_err() {
             return Err(ProposeError::NotLeader { leader: None });
         }

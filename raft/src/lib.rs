@@ -6,6 +6,7 @@
 pub mod backup;
 mod change;
 mod channels;
+mod confirmations;
 mod digests;
 mod error;
 mod gate;

@@ -85,7 +85,8 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
         let stream = client.session.stream_for(Read, name).await?;
-        let mut request: Request = json::parse(request)?;
+        // A bucket's get has no body.
+        let mut request = if request.is_empty() { Request::default() } else { json::parse(request)? };
         request.last_by_subj += last;
         find(client, &stream, &request).await
     };

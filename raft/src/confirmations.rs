@@ -1,0 +1,93 @@
+//! Lets the reads of a replica share their confirmations by the quorum: one runs, and later reads wait for the next.
+//! Invariant: a read gets the result of a confirmation that began after the read did, so no clock decides anything.
+//! Each waiting read drives the confirmation, so a read that is dropped or not polled holds up no other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::ProposeError;
+
+/// How long the next confirmation waits for the running one, whose heartbeats may be lost.
+const RUNNING_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// Ends with the read index.
+type Confirmation = BoxFuture<'static, Result<u64, ProposeError>>;
+
+#[derive(Default)]
+pub(crate) struct Confirmations(Arc<Mutex<Slots>>);
+
+/// The slots are weak, since a confirmation holds its replica.
+#[derive(Default)]
+struct Slots {
+    running: Option<WeakShared<Confirmation>>,
+    /// Has not begun.
+    next: Option<WeakShared<Confirmation>>,
+}
+
+impl Confirmations {
+    /// The next confirmation. If no read waits for one, that is `own`, which must do nothing until it is polled.
+    pub(crate) fn next(&self, own: Confirmation) -> Shared<Confirmation> {
+        let mut slots = self.0.lock();
+        if let Some(next) = slots.next.as_ref().and_then(WeakShared::upgrade) {
+            return next;
+        }
+
+        let running = slots.running.as_ref().and_then(WeakShared::upgrade);
+        let shared_slots = self.0.clone();
+        let next = async move {
+            if let Some(running) = running {
+                let _too_early_for_these_reads = timeout(RUNNING_TIMEOUT, running).await;
+            }
+            shared_slots.lock().begin_next();
+            own.await
+        };
+        let next = next.boxed().shared();
+        slots.next = next.downgrade();
+        next
+    }
+}
+
+impl Slots {
+    fn begin_next(&mut self) {
+        self.running = self.next.take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{join_all, pending};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn ending_with(index: u64) -> Confirmation {
+        sleep(Duration::from_millis(1)).map(move |()| Ok(index)).boxed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_share_the_next_confirmation_and_never_one_that_has_begun() {
+        let confirmations = Confirmations::default();
+        let mut first = confirmations.next(ending_with(1));
+        assert_eq!((&mut first).now_or_never(), None);
+
+        let later = [2, 3, 4].map(|index| confirmations.next(ending_with(index)));
+        assert_eq!(join_all(later).await, [Ok(2), Ok(2), Ok(2)]);
+        assert_eq!(first.await, Ok(1));
+        assert_eq!(confirmations.next(ending_with(5)).await, Ok(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_that_hangs_or_is_dropped_holds_up_no_later_read() {
+        let confirmations = Confirmations::default();
+        let mut hanging = confirmations.next(pending().boxed());
+        assert_eq!((&mut hanging).now_or_never(), None);
+
+        drop(confirmations.next(ending_with(1)));
+        assert_eq!(confirmations.next(ending_with(2)).await, Ok(2));
+    }
+}
