@@ -47,6 +47,7 @@ mod bound;
 mod codes;
 #[cfg(feature = "kafka")]
 pub mod compression;
+mod decimal;
 #[cfg(feature = "kafka")]
 mod error;
 #[cfg(test)]
@@ -60,5 +61,6 @@ pub mod sasl;
 mod testing;
 pub mod tls;
 
+pub use decimal::Decimal;
 #[cfg(feature = "kafka")]
 pub use error::{Error, Result};

@@ -9,6 +9,8 @@ mod tests;
 
 use std::borrow::Cow;
 
+use crate::Decimal;
+
 pub use headers::{Headers, fields};
 pub use operation::{Error, LINE_BYTES_MAX, Next, Operation, next};
 
@@ -96,10 +98,6 @@ fn put_word(out: &mut Vec<u8>, text: &str) {
     out.push(b' ');
 }
 
-/// Faster than the formatter, which would cost a small message as much as all the rest.
 fn put_number(out: &mut Vec<u8>, number: usize) {
-    if number >= 10 {
-        put_number(out, number / 10);
-    }
-    out.push(b'0' + (number % 10) as u8);
+    out.extend_from_slice(Decimal::of(number as u64).as_bytes());
 }

@@ -8,7 +8,7 @@ mod request;
 mod tests;
 
 pub use commands::{COMMANDS, Command, Keys, Kind, Unknown, Verb};
-pub use reply::{Protocol, Reply, put_array, put_bulk};
+pub use reply::{Protocol, Reply, put_array, put_bulk, put_joined_bulk};
 pub use request::{Decoder, Error, Limits, Request};
 
 /// The slots among which cluster clients divide the keys.

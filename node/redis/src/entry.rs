@@ -4,7 +4,8 @@ use bytes::Bytes;
 use model::stream::Id;
 use node_core::base::message::{REDIS_VALUE, RESERVED, envelope};
 use node_core::cursors::StreamEntry;
-use wire::resp::{Reply, put_array, put_bulk};
+use wire::Decimal;
+use wire::resp::{Reply, put_array, put_bulk, put_joined_bulk};
 
 pub struct Parts<'a> {
     pub value: Option<&'a [u8]>,
@@ -33,7 +34,8 @@ pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
 /// Writes the id and the fields.
 pub fn put(out: &mut Vec<u8>, entry: &StreamEntry) {
     put_array(out, 2);
-    put_bulk(out, entry.position.id.to_string().as_bytes());
+    let Id { ms, seq } = entry.position.id;
+    put_joined_bulk(out, &[Decimal::of(ms).as_bytes(), b"-", Decimal::of(seq).as_bytes()]);
 
     let start = out.len();
     let mut count = 0;

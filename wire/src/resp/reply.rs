@@ -4,6 +4,8 @@ use std::io::Write;
 
 use bytes::Bytes;
 
+use crate::Decimal;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     #[default]
@@ -85,12 +87,25 @@ impl Reply {
 
 /// Writes the head of an array.
 pub fn put_array(out: &mut Vec<u8>, count: usize) {
-    put_line(out, b'*', count);
+    put_length(out, b'*', count);
 }
 
 pub fn put_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_line(out, b'$', bytes.len());
-    out.extend_from_slice(bytes);
+    put_joined_bulk(out, &[bytes]);
+}
+
+/// Writes the parts as one string.
+pub fn put_joined_bulk(out: &mut Vec<u8>, parts: &[&[u8]]) {
+    put_length(out, b'$', parts.iter().map(|part| part.len()).sum());
+    for part in parts {
+        out.extend_from_slice(part);
+    }
+    out.extend_from_slice(b"\r\n");
+}
+
+fn put_length(out: &mut Vec<u8>, kind: u8, length: usize) {
+    out.push(kind);
+    out.extend_from_slice(Decimal::of(length as u64).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 
