@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
 use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, StreamEntry, StreamError, TakeRequest};
-use node_core::subjects::{Recipients, ReplyInbox};
+use node_core::subjects::{Receiver, Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -17,13 +17,16 @@ use wire::nats::{Headers, Message};
 use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
 use super::headers::headers_of;
+use super::receipt::ReplySubjects;
 use super::subscriber::Subscriber;
-use super::{info, json, receipt};
+use super::{info, json};
 
 /// The most bytes of one take.
 const TAKE_BYTES: usize = 1 << 20;
 /// What a delivery counts besides its record and the names in its reply subject.
 const DELIVERY_BYTES: usize = 80;
+/// A burst ends after so many bytes, which fit many times between a client's free space and its cut-off.
+const BURST_BYTES: usize = 16 << 10;
 
 pub struct Flow<'a> {
     pub client: &'a Client,
@@ -50,6 +53,14 @@ pub struct Round {
     pub bytes: usize,
     /// Set if a further take would find nothing, until the cursor has news.
     pub drained: Option<ReadWatermark>,
+}
+
+/// Messages that are sent in a row, after one wait for space, one reading of the clock and one look for their receiver.
+struct Burst {
+    replies: ReplySubjects,
+    /// Without a sole receiver, each message is routed, and is a burst of its own.
+    receiver: Option<Arc<dyn Receiver>>,
+    bytes: usize,
 }
 
 impl Sent {
@@ -162,10 +173,10 @@ impl Flow<'_> {
         let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
         let mut receipts = Vec::new();
+        let mut burst = self.burst();
         for (entry, delivery) in page.entries.into_iter().zip(leased.deliveries) {
             unread -= u64::from(delivery.count == 1);
-            client.output.wait_for_space().await;
-            let Some(bytes) = self.deliver(consumer, &entry, delivery, unread) else { break };
+            let Some(bytes) = self.deliver(&mut burst, consumer, &entry, delivery, unread).await else { break };
             let offset = entry.position.offset;
             handover.note_sent(offset);
             round.messages += 1;
@@ -193,8 +204,27 @@ impl Flow<'_> {
         Ok(round)
     }
 
-    /// Returns the size of the message, if anybody has got it.
-    fn deliver(&self, consumer: &Consumer, entry: &StreamEntry, delivery: Delivery, unread: u64) -> Option<usize> {
+    /// For the messages of one page.
+    fn burst(&self) -> Burst {
+        Burst { replies: ReplySubjects::new(&self.stream_name(), &self.cursor.name), receiver: None, bytes: 0 }
+    }
+
+    /// Waits while the client is behind. Returns the size of the message, if anybody has got it.
+    async fn deliver(
+        &self,
+        burst: &mut Burst,
+        consumer: &Consumer,
+        entry: &StreamEntry,
+        delivery: Delivery,
+        unread: u64,
+    ) -> Option<usize> {
+        if burst.receiver.is_none() || burst.bytes >= BURST_BYTES {
+            self.client.output.wait_for_space().await;
+            self.sent.lock().at = Instant::now();
+            burst.receiver = self.client.session.sole_receiver(&self.inbox, self.cursor.stream.name());
+            burst.bytes = 0;
+        }
+
         let value = entry.record.value.as_deref().unwrap_or_default();
         let subject = entry.subject(self.cursor.stream.name());
         let headers = headers_of(entry, &subject, &[]);
@@ -204,13 +234,18 @@ impl Flow<'_> {
         };
         let message = Message {
             subject: &subject,
-            reply: &receipt::subject(&self.stream_name(), &self.cursor.name, entry, delivery, unread),
+            reply: burst.replies.of(entry, delivery, unread),
             headers: &headers.build(),
             payload,
         };
 
         self.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
-        self.send(message, Recipients::ReadersOf(self.cursor.stream.name())).then(|| message.bytes())
+        burst.bytes += message.bytes();
+        let is_received = match &burst.receiver {
+            Some(receiver) => receiver.deliver(&message),
+            None => self.send(message, Recipients::ReadersOf(self.cursor.stream.name())),
+        };
+        is_received.then(|| message.bytes())
     }
 
     /// Publishes the advisory of a message that has had all its deliveries.

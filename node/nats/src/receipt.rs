@@ -2,6 +2,7 @@
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::cursors::{Delivery, StreamEntry};
 use serde::Deserialize;
+use wire::Decimal;
 
 use super::json;
 
@@ -10,11 +11,31 @@ struct Delay {
     delay: i64,
 }
 
-/// Clients also read from it what they know of the delivery.
-pub fn subject(stream: &str, consumer: &str, entry: &StreamEntry, delivery: Delivery, unread: u64) -> String {
-    let Delivery { count, sequence } = delivery;
-    let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS);
-    format!("$JS.ACK.{stream}.{consumer}.{count}.{}.{sequence}.{nanos}.{unread}", entry.position.offset + 1)
+/// Writes the reply subjects of one consumer, each over the last.
+pub struct ReplySubjects {
+    text: Vec<u8>,
+    /// The length of the part that ends with the consumer's name.
+    names_end: usize,
+}
+
+impl ReplySubjects {
+    pub fn new(stream: &str, consumer: &str) -> Self {
+        let text = format!("$JS.ACK.{stream}.{consumer}").into_bytes();
+        Self { names_end: text.len(), text }
+    }
+
+    /// Clients also read from the subject what they know of the delivery.
+    pub fn of(&mut self, entry: &StreamEntry, delivery: Delivery, unread: u64) -> &str {
+        let stream_sequence = entry.position.offset.unsigned_abs() + 1;
+        let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS).unsigned_abs();
+
+        self.text.truncate(self.names_end);
+        for number in [delivery.count, stream_sequence, delivery.sequence, nanos, unread] {
+            self.text.push(b'.');
+            self.text.extend_from_slice(Decimal::of(number).as_bytes());
+        }
+        str::from_utf8(&self.text).unwrap_or_default()
+    }
 }
 
 /// The names of the stream and the consumer, and the receipt.

@@ -3,6 +3,7 @@
 //! member that may not get a message is not drawn for it, at whichever node it is.
 use std::collections::BTreeMap;
 use std::iter::repeat_n;
+use std::sync::Arc;
 
 use model::NodeId;
 use model::controller::security::{Asker, Authorization, Operation, Resource};
@@ -10,7 +11,7 @@ use model::controller::topology::SUBJECTS_EXCHANGE;
 use wire::nats::Message;
 
 use super::Subjects;
-use super::table::{Local, Members};
+use super::table::{Local, Members, Receiver};
 use crate::access::Guarded;
 use crate::peer::subjects::MemberLogin;
 
@@ -109,6 +110,23 @@ impl Subjects {
             heard.is_congested |= self.forward(link, &envelope, &groups.join(" "));
         }
         heard
+    }
+
+    /// The subscription that alone gets what is routed to a subject, if it is of this node, is in no group, and may
+    /// read the stream. A cluster that watches has none, since it lists each message.
+    pub(super) fn sole_receiver(&self, vhost: &str, to: &str, stream: &str) -> Option<Arc<dyn Receiver>> {
+        let mode = self.0.access.switches().authorization;
+        let stream = (mode == Authorization::Closed).then(|| self.guard_of(vhost, stream));
+
+        let state = self.0.state.read();
+        let local = state.table.sole_subscriber(vhost, to)?;
+        let is_given = match stream.as_deref() {
+            Some(stream) => {
+                self.may_read(local, vhost, to) && self.0.access.may(&local.caller, Operation::Read, stream)
+            }
+            None => mode == Authorization::Open,
+        };
+        is_given.then(|| local.receiver.clone())
     }
 
     /// Whether a member at another node may get the message. A member whose login is unknown counts as allowed.

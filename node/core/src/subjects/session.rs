@@ -250,6 +250,12 @@ impl SubjectSession {
         self.subjects.route(Envelope { vhost: &self.vhost, to: &inbox.0, message, way, stream }).has_receivers
     }
 
+    /// The only receiver that [`Self::send`] would give a message of the stream to, if there is just one. A caller that
+    /// delivers to it must ask again after each wait, since subscriptions and rights change.
+    pub fn sole_receiver(&self, inbox: &ReplyInbox, stream: &str) -> Option<Arc<dyn Receiver>> {
+        self.subjects.sole_receiver(&self.vhost, &inbox.0, stream)
+    }
+
     /// Shows a request to the node also to its subject's subscribers, if the client may publish to them.
     pub fn show(&self, request: Message<'_>) {
         let is_allowed = || {

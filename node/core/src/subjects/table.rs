@@ -141,6 +141,17 @@ impl Table {
         }
     }
 
+    /// The subscription of this node that matches the subject, unless any other does, or it is in a group.
+    pub(super) fn sole_subscriber(&self, vhost: &str, subject: &str) -> Option<&Local> {
+        let mut matching = 0;
+        let mut local = None;
+        self.each(vhost, subject, |audience| {
+            matching += audience.subscribers.len() + audience.groups.len();
+            local = local.or(audience.subscribers.locals.values().next());
+        });
+        local.filter(|_| matching == 1)
+    }
+
     fn change(&mut self, interest: &Interest, change: impl FnOnce(&mut Audience)) {
         let words = [interest.vhost.as_str()].into_iter().chain(interest.subject.split('.'));
         self.entries = self.entries.saturating_add_signed(self.root.change(words, change));
