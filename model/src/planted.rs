@@ -121,6 +121,7 @@ bugs! {
     UnsentCounted = "a delivery that its node never sent counts against the delivery limit",
     AcknowledgedUnhandled = "the library acknowledges a message before its handler has ended (auto-ack: a failed job is lost)",
     HandlersOutliveLink = "the library lets its handlers run on after a lost connection, beside those of the next one",
+    StretchCutShort = "the index of subjects lacks the last record of each stretch (a filter skips a wanted message for good)",
 }
 
 impl Bug {

@@ -7,6 +7,7 @@ pub mod backup;
 mod change;
 mod channels;
 mod confirmations;
+mod derived;
 mod digests;
 mod error;
 mod gate;

@@ -57,6 +57,11 @@ impl Group {
         self.published().set_segment(segment);
     }
 
+    /// The wanted distance between two checkpoints.
+    pub fn segment(&self) -> Segment {
+        self.published().read().checkpoints.segment
+    }
+
     /// The new log start that retention allows at `now_ms`, if any. It never passes a message that a cursor still
     /// needs.
     pub fn expired(&self, rules: &Rules, now_ms: i64) -> Option<i64> {

@@ -156,6 +156,22 @@ pub fn kind_end(kind: RowKind) -> Bytes {
     Bytes::copy_from_slice(&[kind as u8 + 1])
 }
 
+/// The first byte of a derived row's key, which no [`RowKind`] may have.
+const DERIVED: u8 = 128;
+
+/// The key of one derived row.
+pub fn derived(group: GroupId, suffix: &[u8]) -> Bytes {
+    [&[DERIVED][..], &group.0.to_be_bytes()[..], suffix].concat().into()
+}
+
+/// The first key after all derived rows of this group.
+pub fn derived_end(group: GroupId) -> Bytes {
+    match group.0.checked_add(1) {
+        Some(next) => derived(GroupId(next), &[]),
+        None => Bytes::from_static(&[DERIVED + 1]),
+    }
+}
+
 /// Group and suffix of a meta key of a known kind.
 ///
 /// # Errors

@@ -7,6 +7,7 @@
 pub mod codec;
 pub mod committer;
 mod deferred;
+mod derived;
 pub mod engine;
 mod error;
 #[cfg(test)]
@@ -27,6 +28,7 @@ mod tail;
 mod writer;
 
 pub use committer::{Committer, Done};
+pub use derived::{DerivedChange, DerivedRows};
 pub use engine::{Engine, Op, ScanLimit, Table};
 pub use error::{Closed, Error};
 pub use identity::{Identity, Owner};
@@ -65,6 +67,7 @@ impl Default for Options {
 /// The simulated engine spawns its committer with tokio: call it inside a runtime.
 pub fn open(engine: Arc<dyn Engine>, options: Options) -> Result<(Writer, Reader), Error> {
     engine.sync()?;
+    derived::clear_orphans(engine.as_ref())?;
     let tails = Arc::new(tail::Tails::load(engine.as_ref(), options.tail_bytes)?);
     let (queue, committer) = committer::queue(tails.clone(), engine.clone(), options.batch_bytes);
     let reader = Reader::new(engine.clone(), tails.clone(), options.aside_pauses);

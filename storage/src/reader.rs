@@ -249,7 +249,7 @@ impl Reader {
     }
 
     /// Runs a read on the engine's blocking pool.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce(&dyn Engine) -> T + Send + 'static,
     ) -> Result<T, Error> {

@@ -154,6 +154,7 @@ impl Writer {
                 .iter()
                 .map(|kind| delete_range(Table::Meta, keys::meta(*kind, group, &[]), keys::meta_end(*kind, group))),
         );
+        ops.push(delete_range(Table::Meta, keys::derived(group, &[]), keys::derived_end(group)));
         let change = Change::Ops { ops, sync: true, reclaim: Some((Table::Log, from, to)) };
         self.edit(group, Edit::Destroy, |_| change, done);
     }

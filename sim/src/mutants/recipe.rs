@@ -141,7 +141,7 @@ fn recipe(bug: Bug) -> Recipe {
         AckOvertakesAdd => Recipe::new(&[Redis], &[DEATHS, LAGS]),
         IdleUnconfirmed => Recipe::new(&[Redis, Deposed], &[ISOLATION]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
-        ExpectationIgnored | SkipRemoves => Recipe::new(&[Nats], &[]),
+        ExpectationIgnored | SkipRemoves | StretchCutShort => Recipe::new(&[Nats], &[]),
         UnsentCounted => Recipe::new(&[Nats], &[SLOW_DISKS]),
         AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
         HandlersOutliveLink => Recipe::new(&[Library], &[LOST_CLIENTS, RESTARTS]),

@@ -11,6 +11,7 @@ use model::GroupId;
 use model::command::{Payload, Tag};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::{Batch, CursorCommand};
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +28,8 @@ const GATHER_REST: u32 = 20;
 const GATHER_MAX: Duration = Duration::from_millis(500);
 const SCAN_REST: u32 = 500;
 const SCAN_MAX: Duration = Duration::from_secs(10);
+/// Each replica that indexes holds a few MiB of its log, and waits for the disk in between.
+const INDEXING_MAX: usize = 2;
 
 /// Drops the links when the keeper ends. Links and `Cursors` refer to each other, which would keep the store open.
 struct Links<'a>(&'a Cursors);
@@ -46,6 +49,8 @@ struct Kept {
     stray: BTreeMap<GroupId, Instant>,
     /// The partitions that gateways have asked for, as long as their replica is here.
     asked: BTreeSet<GroupId>,
+    /// The replicas that work on their index of subjects at a time.
+    indexing: Arc<Semaphore>,
 }
 
 impl Cursors {
@@ -62,6 +67,7 @@ impl Cursors {
             leaders: BTreeMap::new(),
             stray: BTreeMap::new(),
             asked: BTreeSet::new(),
+            indexing: Arc::new(Semaphore::new(INDEXING_MAX)),
         };
         let mut version = image.borrow_and_update().version;
         let mut scan_at = Instant::now();
@@ -167,11 +173,13 @@ impl Cursors {
             self.clone().send_named_letters(handle.clone()),
             self.clone().maintain(handle.clone()),
         );
+        let indexing = self.clone().keep_index(handle.clone(), kept.indexing.clone());
         let leading = async move {
             tokio::select! {
                 biased;
                 () = leader => {}
                 _never = named => {}
+                () = indexing => {}
             }
         };
         let task = kept.tasks.spawn(self.tasks.restartable("queue leader", leading).map(drop));

@@ -50,15 +50,19 @@ pub(super) struct Fetched {
 }
 
 impl StreamEntry {
-    /// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
     pub fn subject(&self, stream: &str) -> Cow<'_, str> {
-        if let Some(key) = self.record.key.as_deref().and_then(subject::of_key) {
-            return key.into();
-        }
-        let routing_key = self.record.headers.clone().find(|header| header.key == ROUTING_KEY);
-        let routing_key = routing_key.and_then(|header| Some(subject::of_key(&header.value?)?.to_owned()));
-        routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
+        subject_of(&self.record, stream)
     }
+}
+
+/// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
+pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
+    if let Some(key) = record.key.as_deref().and_then(subject::of_key) {
+        return key.into();
+    }
+    let routing_key = record.headers.clone().find(|header| header.key == ROUTING_KEY);
+    let routing_key = routing_key.and_then(|header| Some(subject::of_key(&header.value?)?.to_owned()));
+    routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
 }
 
 impl Cursors {

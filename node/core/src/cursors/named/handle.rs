@@ -1,5 +1,5 @@
 //! The part of a log's handle that the loops of its stream and its named cursors share.
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -17,6 +17,8 @@ pub(in crate::cursors) struct NamedHandle {
     pub needs_maintenance: Notify,
     /// The records that readers and named cursors have got since the last sample.
     pub records_read: AtomicU64,
+    /// The offset below which this replica's index of subjects has every record.
+    pub index_reach: AtomicI64,
 }
 
 impl NamedHandle {

@@ -2,6 +2,7 @@
 //! `turns`, and is answered after its commit. Keeps no state except a cache.
 pub(in crate::cursors) mod cache;
 mod cursor;
+pub(in crate::cursors) mod index;
 pub(in crate::cursors) mod jobs;
 mod leases;
 mod load;
