@@ -32,7 +32,7 @@ pub struct Usage {
     pub version: u64,
     /// At least so many; 0 without rules.
     pub bytes: u64,
-    /// The number of keys, if the index has every record.
+    /// The number of keys, if the index has every record, or the leader has counted them.
     pub keys: Option<u64>,
     /// The times of the first and the last record, in ms since 1970. Only the log knows them.
     pub first_ms: Option<i64>,

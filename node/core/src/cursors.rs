@@ -38,7 +38,7 @@ use crate::log::Log;
 pub use crate::peer::cursors::{CursorBound, CursorFigures, CursorMessage, CursorMessageState, ReachedBound};
 pub use crate::peer::streams::{
     ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, LoadStep, PendingQuery, PullError, RangeBound,
-    ReadRange, ReadWatermark, StreamCounters, TakeRequest, TrimRequest, TrimStrategy,
+    ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
 };
 pub use named::gateway::handover::Handover;
 pub use named::gateway::{NewEntry, StreamError, digest};

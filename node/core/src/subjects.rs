@@ -27,7 +27,7 @@ use crate::queues::Queues;
 
 pub use crate::peer::subjects::PushConsumer;
 pub use route::RouteResult;
-pub use search::{Found, PurgeRequest};
+pub use search::PurgeRequest;
 pub use session::{
     BoundStream, PublishTargets, Recipients, ReplyInbox, SubjectError, SubjectSession, SubjectSubscription,
     is_requester,

@@ -1,5 +1,7 @@
 //! What a node does for its NATS clients as for those of the other doors. The clients block the test's own thread,
 //! and the nodes run on the runtime's others.
+mod index;
+
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};

@@ -285,6 +285,11 @@ impl SimDisk {
     pub fn written_row(&self, group: GroupId, kind: RowKind) -> Option<Bytes> {
         self.state.lock().live.meta.get(&keys::meta(kind, group, &[])).cloned()
     }
+
+    /// The number of a group's derived rows, synced or not.
+    pub fn derived_rows(&self, group: GroupId) -> usize {
+        self.state.lock().live.meta.range(keys::derived(group, &[])..keys::derived_end(group)).count()
+    }
 }
 
 impl State {

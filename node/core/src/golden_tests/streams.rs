@@ -10,8 +10,8 @@ use model::stream::{
 use super::{check, pin, variants};
 use crate::peer::streams::{
     ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, CursorCall, CursorStart, Delivery, Leased, LoadStep,
-    Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, TakeRequest,
-    TrimRequest, TrimStrategy,
+    Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount,
+    SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
@@ -32,6 +32,7 @@ fn calls() {
             ReadRange { to: RangeBound::TimeMs(NOW), backwards: true, ..ReadRange::tail(RangeBound::Id(ID), 100) };
         variants!(golden, Call {
             Describe: Call::Describe;
+            Subjects: Call::Subjects { patterns: vec!["orders.>".to_owned()], span: 5..301 };
             Read: Call::Read(ReadRange::tail(RangeBound::START, 100)), Call::Read(back);
             Fetch: Call::Fetch(vec![5, 300]);
             Wait: Call::Wait { cursor: Some(name()), seen: SEEN };
@@ -118,10 +119,12 @@ fn outcomes() {
         let usage =
             Usage { view: stream, version: 2, bytes: 300, keys: Some(5), first_ms: Some(5), last_ms: Some(NOW) };
         let leased = Leased { deliveries: vec![Delivery { count: 2, sequence: 302 }], unread: 98, dead: vec![5] };
+        let subjects = [("orders.eu".to_owned(), SubjectCount { count: 2, last: 300 })].into();
         variants!(golden, Outcome {
             Stream: Outcome::Stream(stream);
             Page: Outcome::Page(page());
             Woken: Outcome::Woken(true);
+            Subjects: Outcome::Subjects(Report(SubjectCounts { subjects, rest: 301..400 }));
             Changed: Outcome::Changed(300);
             Cursors: Outcome::Cursors(Report(vec![cursor()])), Outcome::Cursors(Report(vec![cursor_with_leases()]));
             Consumers: Outcome::Consumers(vec![ConsumerView { name: name(), pending: 2, seen_ms: NOW, active_ms: None }]);

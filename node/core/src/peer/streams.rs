@@ -1,5 +1,6 @@
 //! What a gateway asks of a log's leader for readers and named cursors. These travel inside the requests of
 //! `peer::queues`, from storage level 4 on. Invariant: repeating a call after a lost response loses nothing.
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use model::cursor::ackset::Ranges;
@@ -44,6 +45,11 @@ pub enum Call {
         token: u64,
         from: CursorStart,
         rules: Named<Rules>,
+    },
+    /// Counts the subjects that match one of the patterns, at the beginning of the span. From storage level 5 on.
+    Subjects {
+        patterns: Vec<String>,
+        span: Range<i64>,
     },
 }
 
@@ -265,6 +271,29 @@ pub enum Outcome {
     Claimed(Claimed, Option<Id>),
     Usage(Report<Usage>),
     Pulled(Packed, Leased),
+    Subjects(Report<SubjectCounts>),
+}
+
+/// The subjects in a part of a span.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectCounts {
+    pub subjects: BTreeMap<String, SubjectCount>,
+    /// The offsets that are left to count.
+    pub rest: Range<i64>,
+}
+
+/// How many records a subject has, and the offset of the last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectCount {
+    pub count: u64,
+    pub last: i64,
+}
+
+impl SubjectCount {
+    pub fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.last = self.last.max(other.last);
+    }
 }
 
 /// A page on its way.

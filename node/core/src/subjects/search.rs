@@ -1,4 +1,4 @@
-//! What needs a look at all records of a stream: purging by subject, counting subjects, and finding the last of each.
+//! Purges a stream by subject, and counts its subjects. The leader finds the records, by its index.
 //! Bounded: `SEARCHES_MAX` at a time, each with a page of records and up to `FOUND_BYTES_MAX` of subjects.
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,7 +8,9 @@ use model::subject;
 
 use super::{StreamFailure, SubjectSession};
 use crate::access::{Delete, Permit, Read};
-use crate::cursors::{RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use crate::cursors::{
+    RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle, SubjectCount, TrimRequest, TrimStrategy,
+};
 
 const PAGE: usize = 4_096;
 /// About a million subjects.
@@ -24,13 +26,6 @@ pub struct PurgeRequest {
     pub before: Option<i64>,
     /// So many of the newest stay.
     pub keep: u64,
-}
-
-/// How many records a subject has, and where the last is.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Found {
-    pub count: u64,
-    pub last: i64,
 }
 
 impl SubjectSession {
@@ -102,21 +97,19 @@ impl SubjectSession {
         stream: &Permit<Read, StreamHandle>,
         patterns: &[String],
         end: i64,
-    ) -> Result<BTreeMap<String, Found>, StreamError> {
+    ) -> Result<BTreeMap<String, SubjectCount>, StreamError> {
         let _one_of_few = self.subjects.0.searches.acquire().await;
-        let mut all: BTreeMap<String, Found> = BTreeMap::new();
+        let mut all: BTreeMap<String, SubjectCount> = BTreeMap::new();
         let mut bytes = 0;
         let mut left = 0..end;
-        let searched = if let [only] = patterns { only } else { subject::REST };
-        while let Some(entries) = self.last_page(stream, &mut left, searched).await? {
-            for entry in &entries {
-                let name = entry.subject(stream.name());
-                if let Some(found) = all.get_mut(&*name) {
-                    found.count += 1;
-                } else if patterns.iter().any(|pattern| subject::matches(pattern, &name)) {
+        while !left.is_empty() {
+            let counts = self.subjects.cursors().count_subjects(stream, patterns, left).await?;
+            left = counts.rest;
+            for (name, found) in counts.subjects {
+                if !all.contains_key(&name) {
                     bytes += SUBJECT_BYTES + name.len();
-                    all.insert(name.into_owned(), Found { count: 1, last: entry.position.offset });
                 }
+                all.entry(name).or_default().merge(found);
             }
             if bytes > FOUND_BYTES_MAX {
                 return Err(StreamError::Limit(

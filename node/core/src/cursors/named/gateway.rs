@@ -6,6 +6,7 @@ pub(in crate::cursors) mod handover;
 mod leases;
 pub(in crate::cursors) mod lines;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use model::NodeId;
 use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
+use model::subject;
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
@@ -24,8 +26,8 @@ use crate::base::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX};
 use crate::cursors::{
-    Cursors, Message, NamedCursor, Page, PublishError, PublishOptions, PullError, ReadRange, ReadWatermark,
-    StreamCounters, StreamEntry, StreamHandle, TrimRequest,
+    Cursors, Message, NamedCursor, Page, PublishError, PublishOptions, PullError, RangeBound, ReadRange, ReadWatermark,
+    StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
 };
 use crate::log::InvalidBatch;
 use crate::peer::queues::{Request, Response};
@@ -176,6 +178,37 @@ impl Cursors {
         pattern: &str,
     ) -> Result<Page, StreamError> {
         Ok(self.page(stream, Call::Search(span, pattern.to_owned())).await?.cut(usize::MAX, span.backwards))
+    }
+
+    /// Counts the subjects that match one of the patterns, in a part of `span`.
+    pub(crate) async fn count_subjects(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        patterns: &[String],
+        span: Range<i64>,
+    ) -> Result<SubjectCounts, StreamError> {
+        if self.image().require(Level::V5).is_ok() {
+            return match self.call(stream, Call::Subjects { patterns: patterns.to_vec(), span }).await?.0 {
+                Outcome::Subjects(counts) => Ok(counts.0),
+                other => Err(unexpected(&other)),
+            };
+        }
+
+        // A leader at storage level 4 may not know that call, so there the gateway reads the records.
+        let searched = if let [only] = patterns { only } else { subject::REST };
+        let page = self.search(stream, ReadRange::tail(RangeBound::START, PAGE_MAX).within(&span), searched).await?;
+        let mut counts = SubjectCounts::default();
+        for entry in &page.entries {
+            let name = entry.subject(stream.name());
+            if patterns.iter().any(|pattern| subject::matches(pattern, &name)) {
+                let found = SubjectCount { count: 1, last: entry.position.offset };
+                counts.subjects.entry(name.into_owned()).or_default().merge(found);
+            }
+        }
+        if page.left > 0 {
+            counts.rest = page.rest;
+        }
+        Ok(counts)
     }
 
     /// One page of a span. It is empty only if the span has no record.

@@ -121,7 +121,7 @@ impl Cursors {
             return Err(CallError::Retry);
         }
         // A loading log still has its removed records, and lacks others.
-        let reads = matches!(call, Call::Read(_) | Call::Fetch(_) | Call::Search(..));
+        let reads = matches!(call, Call::Read(_) | Call::Fetch(_) | Call::Search(..) | Call::Subjects { .. });
         if reads && handle.machine(|machine| machine.stream().is_loading())? {
             handle.confirm().await?;
             return Err(StreamRefusal::Id(UnmetCondition::Sealed.into()).into());
@@ -137,6 +137,10 @@ impl Cursors {
                 Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.extent())).await?)
             }
             Call::Usage => Outcome::Usage(Report(self.usage_here(handle).await?)),
+            Call::Subjects { patterns, span } => {
+                handle.confirm().await?;
+                Outcome::Subjects(Report(self.subjects_here(handle, &patterns, span).await?))
+            }
             Call::Cursors => {
                 let views = handle.confirmed(|machine| {
                     let stream = machine.stream();
@@ -164,7 +168,8 @@ impl Cursors {
         let (usage, newest_ms) = handle.confirmed(read).await?;
         // A busy stream may be trimmed faster than its first record is read.
         let first_ms = self.0.log.timestamp_at(&handle.local, usage.view.start).await.unwrap_or_default();
-        Ok(Usage { first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
+        let keys = if usage.keys.is_some() { usage.keys } else { self.subject_total(handle, usage.view).await };
+        Ok(Usage { keys, first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
     }
 
     async fn trim_here(&self, handle: &Handle, trim: TrimRequest) -> Result<Outcome> {

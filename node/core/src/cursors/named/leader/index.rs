@@ -9,22 +9,25 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::stream::StreamRefusal;
+use model::stream::{StreamRefusal, StreamView};
 
 use self::query::{Hits, Query, Subjects, WANTED_MAX};
 use super::Result;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::CallError;
+use crate::peer::streams::{CallError, SubjectCount, SubjectCounts};
 
 /// The looks of one call that does bounded work.
 const LOOKS_MAX: usize = 8;
 /// The memory for the subjects of one call, each with `SUBJECT_BYTES` besides its name: about a million.
 const SUBJECTS_BYTES_MAX: usize = 64 << 20;
 const SUBJECT_BYTES: usize = 48;
+/// The records of a stream whose subjects are counted for each description of it.
+const TOTALLED_MAX: u64 = 16 << 10;
 
 pub(in crate::cursors) struct Matches {
     /// Ascending.
@@ -125,6 +128,40 @@ impl Cursors {
         let mut offsets: Vec<i64> = lasts.into_values().collect();
         offsets.sort_unstable();
         Ok(offsets)
+    }
+
+    /// Counts the matching subjects at the beginning of `span`.
+    pub(super) async fn subjects_here(
+        &self,
+        handle: &Handle,
+        patterns: &[String],
+        span: Range<i64>,
+    ) -> Result<SubjectCounts> {
+        let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
+        let mut subjects: BTreeMap<String, SubjectCount> = BTreeMap::new();
+        for (subject, offsets) in self.look_once(handle, &mut query).await? {
+            let found = SubjectCount { count: offsets.len() as u64, last: offsets.last().copied().unwrap_or(0) };
+            subjects.entry(subject).or_default().merge(found);
+        }
+        Ok(SubjectCounts { subjects, rest: query.span })
+    }
+
+    /// The number of subjects in a JetStream stream, if that is cheap.
+    pub(super) async fn subject_total(&self, handle: &Handle, view: StreamView) -> Option<u64> {
+        if view.length > TOTALLED_MAX || self.image().subject_stream(&handle.queue).is_none() {
+            return None;
+        }
+        let span = view.start..view.next;
+        let mut query = Query { patterns: Arc::default(), span, wanted: WANTED_MAX, backwards: false };
+        let mut subjects = BTreeSet::new();
+        for _ in 0..LOOKS_MAX {
+            let found = self.look_once(handle, &mut query).await.ok()?;
+            subjects.extend(found.into_iter().map(|(subject, _)| subject));
+            if query.span.is_empty() {
+                return Some(subjects.len() as u64);
+            }
+        }
+        None
     }
 
     /// Takes a bounded part off the query's span, and returns all matches in that part.

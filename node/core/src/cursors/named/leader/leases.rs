@@ -9,15 +9,17 @@ use model::partition::{Extent, PartitionMachine};
 use model::stream::{
     Change, Command, Cursor, CursorRef, Id, LeaseVerdict, NamedCursorView, Receipt, Reply, StreamRefusal,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Result;
-use crate::cursors::page::{PAGE_BYTES, PAGE_MAX};
+use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Delivery, Handle, Leased, PullError, StreamEntry, digest};
 use crate::peer::streams::{CallError, Outcome, Packed, Pull};
 
 /// How long one call filters. The gateway's next attempt goes on.
 const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a view counts the messages that its filter has not reached. It gives an upper bound otherwise.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The due messages that a pull looks at, unless it asks for more.
 const RETIRED_MIN: usize = 64;
 
@@ -88,12 +90,10 @@ fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterat
     pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.extent()))
 }
 
-/// The next unread offsets of `within` that have a record, and the unread ranges that hold them.
-fn unfiltered(cursor: &Cursor, machine: &PartitionMachine, within: Extent) -> (Vec<i64>, Vec<(i64, i64)>) {
+/// The next unread ranges of `within`.
+fn unfiltered(cursor: &Cursor, within: Extent) -> Vec<(i64, i64)> {
     let unread = cursor.unread(within).map(|(from, to)| (from, to.min(within.next))).take_while(|(from, to)| from < to);
-    let ranges: Vec<(i64, i64)> = unread.take(PAGE_MAX).collect();
-    let present = ranges.iter().flat_map(|(from, to)| machine.stream().present(*from, *to));
-    (present.flat_map(|(from, to)| from..to).take(PAGE_MAX).collect(), ranges)
+    unread.take(PAGE_MAX).collect()
 }
 
 /// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
@@ -103,7 +103,8 @@ fn without(ranges: &[(i64, i64)], offsets: impl Iterator<Item = i64>, end: i64) 
     for &(mut from, to) in ranges {
         while let Some(offset) = offsets.next_if(|offset| *offset < to) {
             left.push((from, offset));
-            from = offset + 1;
+            // An offset before the range is not unread, and neither is what lies between them.
+            from = from.max(offset + 1);
         }
         left.push((from, to.min(end)));
     }
@@ -128,21 +129,23 @@ impl Cursors {
 
         loop {
             let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
-            let (offsets, ranges) = handle.named(which, |cursor, machine| {
+            let ranges = handle.named(which, |cursor, machine| {
                 let is_enough = cursor.unread_before(filtered, machine.stream(), machine.extent()) > wanted;
                 let within = Extent { start: filtered.max(machine.log_start()), next: end };
-                if is_enough { Default::default() } else { unfiltered(cursor, machine, within) }
+                if is_enough { Vec::new() } else { unfiltered(cursor, within) }
             })?;
             let Some(&(_, ranges_end)) = ranges.last() else { return Ok(end) };
             if Instant::now() >= until {
                 return Err(CallError::Retry);
             }
 
-            let fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
-            let page_end = offsets.get(PAGE_MAX - 1).map(|last| last + 1);
-            let upto = fetched.stopped_at.or(page_end).unwrap_or(ranges_end);
-            let passing = fetched.entries.iter().filter(|entry| handle.passes(&patterns, entry));
-            let skipped = without(&ranges, passing.map(|entry| entry.position.offset), upto);
+            let mut matches = self.matching(handle, &patterns, ranges[0].0..ranges_end, PAGE_MAX, false).await?;
+            // One command skips to the next match, however far that is.
+            while matches.offsets.is_empty() && !matches.rest.is_empty() && Instant::now() < until {
+                matches = self.matching(handle, &patterns, matches.rest, PAGE_MAX, false).await?;
+            }
+            let upto = matches.rest.start.min(ranges_end);
+            let skipped = without(&ranges, matches.offsets.into_iter(), upto);
             if handle.named(which, |cursor, _| cursor.filter() != patterns)? {
                 return Err(CallError::Retry);
             }
@@ -167,11 +170,24 @@ impl Cursors {
             if error != CallError::Retry || handle.named(which, is_known)? { Ok(i64::MAX) } else { Err(error) }
         })?;
 
+        let passing_max = self.passing_max(handle, which, end).await.unwrap_or(u64::MAX);
+
         handle.named(which, |cursor, machine| {
             let view = cursor.view(machine.stream(), machine.extent());
             let unread = cursor.unread_before(end, machine.stream(), machine.extent());
-            NamedCursorView { unread: unread.min(view.unread), ..view }
+            NamedCursorView { unread: unread.min(view.unread).min(passing_max), ..view }
         })
+    }
+
+    /// The most unread messages below `end` that pass the cursor's filter. `None` if the filter has seen them all.
+    async fn passing_max(&self, handle: &Handle, which: CursorRef, end: i64) -> Option<u64> {
+        let filtered = handle.of_named.cache().filtered.get(&which).copied().filter(|filtered| *filtered < end)?;
+        let read = |cursor: &Cursor, machine: &PartitionMachine| {
+            (cursor.filter().to_vec(), cursor.unread_before(filtered, machine.stream(), machine.extent()))
+        };
+        let (patterns, known) = handle.named(which, read).ok()?;
+        let beyond = timeout(COUNT_TIMEOUT, self.count_matching(handle, &patterns, filtered..end)).await.ok()?;
+        Some(known + beyond.ok()?)
     }
 
     pub(super) async fn pull_here(
@@ -246,5 +262,11 @@ mod tests {
         let skipped = without(&[(0, 4), (6, 7), (9, 20), (30, 40)], [1, 2, 6, 10].into_iter(), 15);
         assert_eq!(skipped.within(40), Some(vec![(0, 1), (3, 4), (9, 10), (11, 15)]));
         assert_eq!(without(&[(5, 7)], [5, 6].into_iter(), 7), Ranges::default());
+    }
+
+    #[test]
+    fn a_match_between_the_unread_ranges_skips_no_pending_message() {
+        let skipped = without(&[(0, 2), (8, 12)], [3, 9].into_iter(), 12);
+        assert_eq!(skipped.within(12), Some(vec![(0, 2), (8, 9), (10, 12)]));
     }
 }

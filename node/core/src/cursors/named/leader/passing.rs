@@ -10,9 +10,13 @@ use tokio::time::Instant;
 
 use super::Result;
 use super::cache::{Counted, CountedStretch};
-use crate::cursors::page::{PAGE_BYTES, PAGE_MAX};
+use super::index::Matches;
+use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle};
 use crate::peer::streams::CallError;
+
+/// The matches of one stretch, which is counted anew once one of its messages is taken.
+const COUNTED_MAX: usize = 32 << 10;
 
 /// What waits for a cursor with a filter.
 pub(in crate::cursors) struct Passing {
@@ -74,7 +78,7 @@ impl Cursors {
         })
     }
 
-    /// Reads one page of the unread messages of `span`.
+    /// Counts the unread messages at the beginning of `span`.
     async fn read_stretch(
         &self,
         handle: &Handle,
@@ -82,20 +86,17 @@ impl Cursors {
         patterns: &[String],
         span: Range<i64>,
     ) -> Result<CountedStretch> {
-        let offsets: Vec<i64> = handle.named(which, |cursor, machine| {
-            unread(cursor, machine, span.clone()).flat_map(|(from, to)| from..to).take(PAGE_MAX).collect()
-        })?;
-        tokio::task::yield_now().await;
-        let fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
-
-        let end = fetched.stopped_at.or(offsets.last().map(|last| last + 1)).unwrap_or(span.end);
-        let passing = fetched.entries.iter().filter(|entry| handle.passes(patterns, entry));
-        let passing: Vec<i64> = passing.map(|entry| entry.position.offset).collect();
-        Ok(CountedStretch {
-            end,
-            unread: offsets.partition_point(|offset| *offset < end) as u64,
-            passing: passing.len() as u64,
-            first_passing: passing.first().copied(),
+        let Matches { mut offsets, rest } = self.matching(handle, patterns, span.clone(), COUNTED_MAX, false).await?;
+        let end = rest.start.min(span.end);
+        handle.named(which, |cursor, machine| {
+            let extent = machine.extent();
+            offsets.retain(|offset| cursor.is_unread(*offset, extent) && machine.stream().has(*offset, extent));
+            CountedStretch {
+                end,
+                unread: unread(cursor, machine, span.start..end).map(|(from, to)| to.abs_diff(from)).sum(),
+                passing: offsets.len() as u64,
+                first_passing: offsets.first().copied(),
+            }
         })
     }
 }

@@ -3,10 +3,14 @@ use std::ops::Range;
 
 use model::subject;
 
+use super::index::Matches;
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange, digest};
+use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange};
 use crate::peer::streams::CallError;
+
+/// The records of one search. Each may lie far from the others, and cost a read of its own.
+const FOUND_MAX: usize = 1_024;
 
 impl Cursors {
     pub(super) async fn read_here(&self, handle: &Handle, span: ReadRange) -> Result<Page> {
@@ -37,8 +41,10 @@ impl Cursors {
         Ok(Page { entries, rest, left, seen })
     }
 
-    /// The index knows the records of a subject. For a wildcard, and without an index, a page of all records is read.
     pub(super) async fn search_here(&self, handle: &Handle, span: ReadRange, pattern: &str) -> Result<Page> {
+        if pattern == subject::REST {
+            return self.read_here(handle, span).await;
+        }
         if span.confirmed {
             handle.confirm().await?;
         }
@@ -46,34 +52,26 @@ impl Cursors {
         // The end is open, or a key whose record is just being replaced would seem to have none.
         let end = if span.to == RangeBound::END { i64::MAX } else { self.locate(handle, span.to).await? };
         let within = self.locate(handle, span.from).await?..end;
-        let key = Some(digest(&[pattern.as_bytes()])).filter(|_| !subject::has_wildcard(pattern));
-        let known: Option<Vec<i64>> = handle.machine(|machine| {
-            let offsets = machine.stream().offsets_of(key?, machine.extent())?.filter(|at| within.contains(at));
-            let count = span.count.clamp(1, PAGE_MAX);
-            Some(if span.backwards { offsets.rev().take(count).collect() } else { offsets.take(count).collect() })
-        })?;
+        let count = span.count.clamp(1, FOUND_MAX);
+        let Matches { mut offsets, mut rest } =
+            self.matching(handle, &[pattern.to_owned()], within, count, span.backwards).await?;
 
-        let Some(mut offsets) = known else {
-            let mut page = self.read_here(handle, ReadRange { confirmed: false, ..span }).await?;
-            page.entries.retain(|entry| subject::matches(pattern, &entry.subject(&handle.queue.name)));
-            return Ok(page);
-        };
-        // Fewer records are tried until they fit into one page.
-        while let Some(&last) = offsets.last() {
-            let mut ascending = offsets.clone();
-            ascending.sort_unstable();
-            let Fetched { entries, stopped_at } = self.entries(&handle.local, &ascending, PAGE_BYTES).await?;
-            if stopped_at.is_some() {
-                offsets.truncate(offsets.len().div_ceil(2));
-            } else if entries.len() < offsets.len() {
-                // A record was replaced during the read, and its successor must not be missed.
-                return Err(CallError::Retry);
-            } else {
-                let rest = if span.backwards { within.start..last } else { last + 1..within.end };
-                return Ok(Page { entries, rest, left: 1, seen });
-            }
+        let mut fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
+        // The log can only be read forwards, so fewer records are tried until they fit into one page.
+        while span.backwards && fetched.stopped_at.is_some() {
+            offsets.drain(..offsets.len() - fetched.entries.len().min(offsets.len() / 2).max(1));
+            rest.end = offsets[0];
+            fetched = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
         }
-        Ok(Page { entries: Vec::new(), rest: within.end..within.end, left: 0, seen })
+        let Fetched { entries, stopped_at } = fetched;
+        rest.start = stopped_at.unwrap_or(rest.start);
+
+        // The successor of a key's record that was replaced during the read must not be missed.
+        let misses_key = stopped_at.is_none() && entries.len() < offsets.len() && !subject::has_wildcard(pattern);
+        if misses_key && handle.machine(|machine| machine.stream().limits().is_indexed)? {
+            return Err(CallError::Retry);
+        }
+        Ok(Page { entries, left: rest.end.abs_diff(rest.start), rest, seen })
     }
 
     async fn first_of(&self, handle: &Handle, range: Range<i64>, count: usize) -> Result<Fetched> {

@@ -46,8 +46,8 @@ impl Hits {
     pub(super) fn present(self, machine: &PartitionMachine) -> Subjects {
         let Self { mut subjects, seen } = self;
         let (stream, extent) = (machine.stream(), machine.extent());
-        let is_whole =
-            seen.start >= extent.start && stream.count(seen.start, seen.end) == seen.end.abs_diff(seen.start);
+        let first_run = stream.present(seen.start.max(extent.start), seen.end).next();
+        let is_whole = first_run == Some((seen.start, seen.end));
         subjects.retain_mut(|(_, offsets)| {
             offsets.retain(|offset| seen.contains(offset) && (is_whole || stream.has(*offset, extent)));
             !offsets.is_empty()
