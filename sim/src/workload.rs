@@ -17,6 +17,7 @@ pub mod produce;
 pub mod queues;
 pub mod read;
 pub mod streams;
+mod subjects;
 pub mod table;
 pub mod tenant;
 pub mod trim;

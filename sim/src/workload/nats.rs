@@ -18,9 +18,9 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::{SharedHistory, admin, now};
+use super::{SharedHistory, admin, now, subjects};
 use crate::checker::{nats_flows, nats_limits, nats_unsent};
-use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, LIMITED_CONSUMERS, TICKETS};
+use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, LIMITED_CONSUMERS, PARCELS, TICKETS};
 use crate::operator::RoomCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
@@ -61,6 +61,7 @@ async fn play(seed: u64, calls: RoomCalls, history: SharedHistory) {
     // Until then the late consumer's messages must outlast every burst.
     let late = sleep(writing_end().saturating_sub(now())).then(|()| late).boxed_local();
     endless.extend([late, prompt, small]);
+    endless.push(search(client(), calls.clone()).boxed_local());
 
     let finishing = async {
         let publishers = [ARCHIVE, ARCHIVE, CHORES, CHORES, TICKETS].map(|stream| streams::publish(client(), stream));
@@ -94,8 +95,9 @@ async fn prepare(mut client: Client, revisions_kept: u32) -> bool {
         }
     }
 
-    // Small segments let the logs be purged, so that replicas need checkpoints.
-    for topic in [CHORES, bucket::STREAM] {
+    // Small segments let the logs be purged, so that replicas need checkpoints, and make the stretches of the index
+    // of subjects short.
+    for topic in [ARCHIVE, CHORES, bucket::STREAM] {
         admin::configure_topic(NODES, topic, &[("segment.bytes", "4096".to_owned())]).await;
     }
     true
@@ -107,6 +109,13 @@ fn creation(Consumer { stream, name, key }: Consumer) -> (String, Value) {
         "durable_name": name, "filter_subject": filter, "ack_policy": "explicit", "ack_wait": ACK_WAIT.as_nanos(),
     });
     (format!("CONSUMER.CREATE.{stream}.{name}"), json!({"config": config}))
+}
+
+async fn search(mut client: Client, calls: RoomCalls) {
+    for stream in [ARCHIVE, CHORES, bucket::STREAM, PARCELS].into_iter().cycle() {
+        client.pause(300..700).await;
+        subjects::compare(&calls, &client.history, stream, &mut client.rng).await;
+    }
 }
 
 /// Reads the streams until nothing is left to do.

@@ -1,17 +1,17 @@
 //! Loads a prepared copy into a new Redis stream amid the faults, step by step as `flotilla restore --topic` does.
 //! S21 RestoredWhole: a load that has begun can be ended, and then the stream has the copy's entries, ids and pending
-//! entries.
+//! entries. With an odd seed it is a JetStream stream, whose index of subjects must have them too.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use model::command::{Payload, Tag};
-use model::controller::topology::DEFAULT_VHOST;
+use model::controller::topology::{DEFAULT_VHOST, SubjectStream};
 use model::cursor::ackset::Ranges;
 use model::named::Named;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Id, Outline, Position, Rules, Start, Take};
+use model::stream::{self, Change, Command, Id, Outline, Position, Rules, Start, StreamLimits, Take};
 use model::{At, Out};
 use node_core::access::Caller;
 use node_core::cursors::LoadStep;
@@ -28,7 +28,7 @@ use super::client::{self, Client};
 use super::{GIVE_UP, PADDING_BYTES, writing_end};
 use crate::operator::RoomCalls;
 use crate::plan::{BEGIN_MS, NODES};
-use crate::workload::{SharedHistory, admin, now};
+use crate::workload::{SharedHistory, admin, now, subjects};
 
 const GROUP: &str = "workers";
 /// The copy's records. The first two are trimmed, and the one at `REMOVED` is deleted.
@@ -40,6 +40,7 @@ const TIME_MS: i64 = 1_000;
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let mut client = Client::new(history.clone(), SmallRng::seed_from_u64(seed ^ 0x10AD));
     let (copy, batches) = prepare();
+    let has_subjects = seed % 2 == 1;
     sleep(Duration::from_millis(BEGIN_MS).saturating_sub(now())).await;
 
     // An attempt with an unknown outcome may leave a stream, so each has a name of its own.
@@ -47,7 +48,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     for attempt in 0.. {
         name = format!("restored-{attempt}");
         let (name, outline) = (name.clone(), copy.outline());
-        if calls.succeeds(move |rooms| begin(rooms, name, outline).boxed()).await {
+        if calls.succeeds(move |rooms| begin(rooms, name, outline, has_subjects).boxed()).await {
             break;
         }
         if now() >= writing_end() {
@@ -80,6 +81,12 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
         history.borrow_mut().count("stream restored");
     } else {
         history.borrow_mut().violate(now(), format!("S21 RestoredWhole: {name} has {found:?}, not {expected:?}"));
+    }
+
+    let mut rng = SmallRng::seed_from_u64(seed);
+    while has_subjects && now() < writing_end() {
+        client.pause(500..1_500).await;
+        subjects::compare(&calls, &history, &name, &mut rng).await;
     }
 }
 
@@ -126,8 +133,10 @@ fn position(copy: &PartitionMachine, offset: i64) -> Position {
     Position { offset, id: copy.stream().id_of(offset, TIME_MS + offset) }
 }
 
-async fn begin(rooms: Rooms, name: String, outline: Outline) -> bool {
-    let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules: None };
+async fn begin(rooms: Rooms, name: String, outline: Outline, has_subjects: bool) -> bool {
+    let limits = StreamLimits { window_ms: TIME_MS, ..StreamLimits::default() };
+    let rules = has_subjects.then(|| SubjectStream { subjects: vec![name.clone()], limits, note: String::new() });
+    let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules };
     let request = RestoreRequest { cluster_id: rooms.image().cluster_id.clone(), stream, outline, dry_run: false };
     rooms.queues.begin_restore(&Caller::owner(), request).await.is_ok()
 }
