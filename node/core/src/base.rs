@@ -126,6 +126,15 @@ impl Base {
 
     /// Whether so many voters of `group` are down that it can have no leader.
     pub fn is_majority_down(&self, group: GroupId) -> bool {
+        self.lacks_majority(group, |node| self.router.is_down(node))
+    }
+
+    /// Whether `group` has been without a majority for 5 s, which is longer than an election or a pause.
+    pub fn is_majority_gone(&self, group: GroupId) -> bool {
+        self.lacks_majority(group, |node| self.router.is_down(node) && self.router.is_gone(node))
+    }
+
+    fn lacks_majority(&self, group: GroupId, is_down: impl Fn(NodeId) -> bool) -> bool {
         let image = self.image();
         if image.nodes.keys().all(|node| self.is_alive(*node)) {
             return false;
@@ -136,7 +145,7 @@ impl Base {
             // While replicas change, the image does not say which of them vote.
             None => image.placed(group).filter(|placed| !placed.is_changing).map(Partition::nodes).unwrap_or_default(),
         };
-        let down = voters.iter().filter(|voter| self.router.is_down(**voter)).count();
+        let down = voters.iter().filter(|voter| is_down(**voter)).count();
         down > 0 && down * 2 >= voters.len()
     }
 

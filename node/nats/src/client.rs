@@ -79,6 +79,11 @@ impl Client {
         stream
     }
 
+    /// Whether the majority is gone of a stream that the client has published to.
+    pub fn has_stream_without_majority(&self) -> bool {
+        self.streams.lock().keys().any(|group| self.shared.is_majority_gone(*group))
+    }
+
     pub fn answer(&self, inbox: &ReplyInbox, headers: &[u8], payload: &[u8]) {
         self.answer_only(Recipients::All, inbox, headers, payload);
     }

@@ -36,6 +36,10 @@ impl Failure {
         Self::new(400, 10012, description)
     }
 
+    pub fn unavailable(description: impl ToString) -> Self {
+        Self::new(503, UNAVAILABLE, description)
+    }
+
     pub fn no_stream() -> Self {
         Self::new(404, NO_STREAM, "stream not found")
     }
@@ -100,7 +104,7 @@ impl From<StreamError> for Failure {
             StreamError::Refused(_) | StreamError::Limit(_) => Self::new(503, 10077, error),
             StreamError::Rules(_) => Self::consumer_config(error),
             StreamError::Invalid(_) | StreamError::Kind(_) | StreamError::NotPulled(_) => Self::bad_request(error),
-            StreamError::Level(_) | StreamError::Unavailable(_) => Self::new(503, UNAVAILABLE, error),
+            StreamError::Level(_) | StreamError::Unavailable(_) => Self::unavailable(error),
         }
     }
 }
@@ -113,7 +117,7 @@ impl From<StreamFailure> for Failure {
             StreamFailure::Overlap => Self::new(400, 10065, failure),
             StreamFailure::Stream(error) => error.into(),
             StreamFailure::Topology(TopologyFailure::Forbidden(forbidden)) => forbidden.into(),
-            StreamFailure::Topology(TopologyFailure::Unavailable(_)) => Self::new(503, UNAVAILABLE, failure),
+            StreamFailure::Topology(TopologyFailure::Unavailable(_)) => Self::unavailable(failure),
             StreamFailure::Invalid(_) | StreamFailure::Topology(TopologyFailure::Refused(_)) => {
                 Self::stream_config(failure)
             }

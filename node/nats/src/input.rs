@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -15,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wire::nats::{self, Message, Next, Operation, error_line};
 
 use super::acks::{self, Acks};
+use super::allowance::{Allowance, Held};
 use super::client::Client;
 use super::subscriber::{Event, Subscriber};
 use super::{api, publish, pull, push};
@@ -34,9 +34,9 @@ pub type Subscriptions = BTreeMap<String, (Arc<Subscriber>, SubjectSubscription)
 pub struct Input<'a> {
     client: &'a Client,
     jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
-    allowance: ConnectionBudget,
+    allowance: Allowance<'a>,
     /// The budget of the long operation that is being read.
-    held: Option<RequestPermit>,
+    held: Option<Held>,
     subscriptions: Subscriptions,
     /// A subscription is newer than the last PING.
     has_subscribed: bool,
@@ -60,7 +60,7 @@ impl<'a> Input<'a> {
         Self {
             client,
             jobs,
-            allowance: client.shared.budget.connection(),
+            allowance: Allowance::new(client),
             held: None,
             subscriptions: BTreeMap::new(),
             has_subscribed: false,
@@ -98,7 +98,7 @@ impl<'a> Input<'a> {
             let (taken, needs) = self.take_all(&bytes).await?;
             bytes.drain(..taken);
             if needs > BUFFER_BYTES && self.held.is_none() {
-                self.held = Some(self.allowance.frame(needs).await);
+                self.held = Some(self.allowance.take(needs).await);
                 until = Some(Instant::now() + ARRIVES_WITHIN);
             } else if self.held.is_none() {
                 until = None;
@@ -242,10 +242,11 @@ impl<'a> Input<'a> {
             client.no_responders(&inbox, subject);
         }
 
-        let stored = published.stream.map(|stream| publish::store(client, stream, message, inbox().ok().flatten()));
-        if stored.is_some() || published.copies.is_some() {
-            let job = futures::future::join_all(stored.into_iter().chain(published.copies));
-            self.begin_earlier(message.bytes(), job).await;
+        if published.stream.is_some() || published.copies.is_some() {
+            let held = self.hold(message.bytes()).await;
+            let stored =
+                published.stream.map(|stream| publish::store(client, stream, message, inbox().ok().flatten(), &held));
+            self.begin_earlier(held, futures::future::join_all(stored.into_iter().chain(published.copies)));
         }
         Ok(())
     }
@@ -294,14 +295,15 @@ impl<'a> Input<'a> {
 
     async fn send_acks(&mut self) {
         while let Some(batch) = self.acks.pop() {
-            self.begin_earlier(batch.bytes(), acks::send(self.client, batch)).await;
+            let held = self.hold(batch.bytes()).await;
+            self.begin_earlier(held, acks::send(self.client, batch));
         }
     }
 
-    async fn hold(&mut self, bytes: usize) -> RequestPermit {
+    async fn hold(&mut self, bytes: usize) -> Held {
         match self.held.take() {
             Some(held) => held,
-            None => self.allowance.frame(bytes).await,
+            None => self.allowance.take(bytes).await,
         }
     }
 
@@ -310,8 +312,7 @@ impl<'a> Input<'a> {
     }
 
     /// Begins a job that later requests wait for.
-    async fn begin_earlier(&mut self, bytes: usize, job: impl Future + Send + 'a) {
-        let held = self.hold(bytes).await;
+    fn begin_earlier(&self, held: Held, job: impl Future + Send + 'a) {
         let awaited = self.earlier.subscribe();
         self.begin(async move {
             job.await;

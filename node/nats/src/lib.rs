@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 mod acks;
+mod allowance;
 mod api;
 mod client;
 mod connection;

@@ -7,6 +7,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use wire::nats::{self, Message};
 
+use super::allowance::Held;
 use super::client::Client;
 use super::failure::{Failure, Result};
 use super::stream::StreamConfig;
@@ -20,11 +21,16 @@ pub fn store<'a>(
     listening: BoundStream,
     message: Message<'_>,
     inbox: Option<ReplyInbox>,
+    held: &Held,
 ) -> BoxFuture<'a, ()> {
     let began = Instant::now();
     let stream = client.stream_of(&listening);
-    let storing =
-        storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?));
+    let storing = if held.is_spare && client.shared.is_majority_gone(listening.stream.group()) {
+        client.shared.metrics().traffic.subjects.refused.inc();
+        Err(Failure::unavailable("the stream has had no majority for 5 s, and the message is not stored"))
+    } else {
+        storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?))
+    };
     let inbox = inbox.filter(|_| !stream.config.no_ack);
     if inbox.is_none() && storing.as_ref().is_err_and(|failure| failure.code == 403) {
         client.violate(message.subject);

@@ -10,6 +10,7 @@ pub struct Subjects {
     pub published: Counter,
     pub dropped: Counter,
     pub slow_consumers: Counter,
+    pub refused: Counter,
 }
 
 impl Subjects {
@@ -27,5 +28,10 @@ impl Subjects {
         registry.register("nats_published", "Messages that NATS clients have published", self.published.clone());
         registry.register("nats_dropped", "Messages that may not have reached another node", self.dropped.clone());
         registry.register("nats_slow_consumers", "NATS clients closed for not reading", self.slow_consumers.clone());
+        registry.register(
+            "nats_refused",
+            "Publishes refused because their stream has no majority",
+            self.refused.clone(),
+        );
     }
 }

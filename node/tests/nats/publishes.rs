@@ -1,0 +1,35 @@
+//! The publishes that a stream does not store.
+use futures::future::join_all;
+use harness::nats::{Message, Nats};
+use node::config::Extras;
+use serde_json::json;
+
+use super::metric;
+use crate::support::node::start_three_with_extras;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() {
+    let mut extras = Extras::default();
+    extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
+    let mut nodes = start_three_with_extras(&extras, |_| {}).await;
+    let address = nodes[0].running.nats_address().unwrap();
+    let [mut publisher, mut listener] = [(); 2].map(|()| Nats::anonymous(address).unwrap());
+    publisher.ask("STREAM.CREATE.audit", &json!({"subjects": ["audit"]}));
+    listener.subscribe("plain");
+    listener.flush().unwrap();
+    join_all(nodes.drain(1..).map(|node| node.running.kill())).await;
+
+    // Small and long operations have an allowance each, and these fill both.
+    for (count, bytes) in [(2_500, 100), (50, 100_000)] {
+        let stored = Message::new("audit", &"x".repeat(bytes));
+        (0..count).for_each(|_| publisher.publish(&stored));
+        let error = publisher.request(stored).unwrap().json()["error"].clone();
+        assert_eq!(error["err_code"], 10008);
+        assert!(error["description"].as_str().unwrap().contains("no majority"), "{error}");
+
+        publisher.publish(&Message::new("plain", &"x".repeat(bytes)));
+        assert_eq!(listener.receive().unwrap().body.len(), bytes);
+    }
+    let refused = metric(&nodes[0], "flotilla_nats_refused_total");
+    assert!((2..2_500).contains(&refused), "the first publishes wait, but {refused} are refused");
+}
