@@ -17,7 +17,7 @@ use super::acks::{self, Acks};
 use super::allowance::{Allowance, Held};
 use super::client::Client;
 use super::subscriber::{Event, Subscriber};
-use super::{api, publish, pull, push};
+use super::{api, publish, pull, push, trace};
 
 /// The buffer of a busy client, and the first of an idle one. A longer operation takes budget before it is read.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -144,6 +144,7 @@ impl<'a> Input<'a> {
             }
             Operation::Pong => return,
             Operation::Connect(_) => Ok(()),
+            Operation::Publish(message) if trace::ends_here(self.client, message) => Ok(()),
             Operation::Publish(message) => self.publish(message).await,
             Operation::Subscribe { subject, group, sid } => self.subscribe(subject, group, sid),
             Operation::Unsubscribe { sid, after } => {

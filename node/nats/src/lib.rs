@@ -39,6 +39,7 @@ mod push;
 mod receipt;
 mod stream;
 mod subscriber;
+mod trace;
 
 /// The metric label of this listener.
 const LISTENER: ListenerLabel = ListenerLabel { listener: "nats" };

@@ -2,10 +2,11 @@
 use futures::future::join_all;
 use harness::nats::{Message, Nats};
 use node::config::Extras;
+use node::seams::formats::Formats;
 use serde_json::json;
 
 use super::metric;
-use crate::support::node::start_three_with_extras;
+use crate::support::node::{start_three_with_extras, start_with_doors};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() {
@@ -32,4 +33,25 @@ async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() 
     }
     let refused = metric(&nodes[0], "flotilla_nats_refused_total");
     assert!((2..2_500).contains(&refused), "the first publishes wait, but {refused} are refused");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_that_asks_only_for_a_trace_is_answered_and_has_no_effect() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.orders", &json!({"subjects": ["orders"]}));
+    client.subscribe("orders");
+    let inbox = client.inbox();
+
+    for (subject, only, heard) in
+        [("orders", "true", 1), ("$JS.API.STREAM.DELETE.orders", "ON", 1), ("orders", "no", 2)]
+    {
+        let headers = format!("Nats-Trace-Dest: {inbox}\r\nNats-Trace-Only: {only}");
+        client.publish(&Message::new(subject, "").with_headers(&headers));
+        let got = client.flush().unwrap();
+        assert_eq!(got.len(), heard, "{got:?}");
+        assert_eq!(got[0].json()["events"][0]["error"], "message tracing is not supported");
+    }
+    let mut other = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    assert_eq!(other.request(Message::new("orders", "")).unwrap().json()["seq"], 2);
 }
