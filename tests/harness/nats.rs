@@ -157,6 +157,7 @@ impl Nats {
                 "MSG" | "HMSG" => return self.message(rest, verb == "HMSG").map(Some),
                 "PONG" => return Ok(None),
                 "-ERR" => return Err(rest.trim_matches('\'').to_owned()),
+                "PING" => self.send("PONG\r\n"),
                 "INFO" => {}
                 _ => panic!("the node has sent {line:?}"),
             }

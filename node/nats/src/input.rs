@@ -16,6 +16,7 @@ use wire::nats::{self, Message, Next, Operation, error_line};
 use super::acks::{self, Acks};
 use super::allowance::{Allowance, Held};
 use super::client::Client;
+use super::ping::Pings;
 use super::subscriber::{Event, Subscriber};
 use super::{api, publish, pull, push, trace};
 
@@ -28,6 +29,7 @@ const EARLIER: Duration = Duration::from_secs(1);
 const CONGESTED: Duration = Duration::from_millis(2);
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 const SID_BYTES_MAX: usize = 64;
+const STALE: &str = "Stale Connection";
 
 pub type Subscriptions = BTreeMap<String, (Arc<Subscriber>, SubjectSubscription)>;
 
@@ -81,6 +83,7 @@ impl<'a> Input<'a> {
     pub async fn read_all(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<(), String> {
         let mut bytes = Vec::with_capacity(FIRST_BYTES);
         let mut until = None;
+        let mut pings = Pings::start();
         loop {
             let count = tokio::select! {
                 biased;
@@ -88,11 +91,16 @@ impl<'a> Input<'a> {
                     self.follow(event);
                     continue;
                 }
-                read = timeout_or_never(until, socket.read_buf(&mut bytes)) => read.ok_or("Stale Connection")?.unwrap_or(0),
+                read = timeout_or_never(until, socket.read_buf(&mut bytes)) => read.ok_or(STALE)?.unwrap_or(0),
+                ping = pings.due() => {
+                    self.client.output.put_line(ping.ok_or(STALE)?);
+                    continue;
+                }
             };
             if count == 0 {
                 return Ok(());
             }
+            pings.note_input();
 
             let is_busy = bytes.len() == bytes.capacity();
             let (taken, needs) = self.take_all(&bytes).await?;

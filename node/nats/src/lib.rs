@@ -33,6 +33,7 @@ mod info;
 mod input;
 mod json;
 mod login;
+mod ping;
 mod publish;
 mod pull;
 mod push;
