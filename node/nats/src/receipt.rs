@@ -48,13 +48,19 @@ pub fn read<'a>(subject: &'a str, body: &[u8]) -> Option<(&'a str, Receipt)> {
         (b"" | b"+OK" | b"+ACK" | b"+NXT", _) => LeaseVerdict::Accept,
         (b"+WPI", _) => LeaseVerdict::Renew,
         (b"+TER", _) => LeaseVerdict::Reject,
-        (b"-NAK", rest) => {
-            let delay = json::parse::<Delay>(rest).ok().and_then(|given| json::ms(given.delay));
-            LeaseVerdict::Release { delay_ms: delay.unwrap_or(0) }
-        }
+        (b"-NAK", rest) => LeaseVerdict::Release { delay_ms: delay_nanos(rest).and_then(json::ms).unwrap_or(0) },
         _ => return None,
     };
     Some((words.next()?, Receipt { offset, deliveries, verdict }))
+}
+
+/// A delay is JSON, or a duration as Go writes it, such as `1m30s`.
+fn delay_nanos(text: &[u8]) -> Option<i64> {
+    if let Ok(given) = json::parse::<Delay>(text) {
+        return Some(given.delay);
+    }
+    let delay: jiff::SignedDuration = str::from_utf8(text).ok()?.trim().parse().ok()?;
+    delay.as_nanos().try_into().ok()
 }
 
 #[cfg(test)]
@@ -75,7 +81,9 @@ mod tests {
             [Some(LeaseVerdict::Reject), Some(LeaseVerdict::Renew), None]
         );
         assert_eq!(verdict(r#"-NAK {"delay": 1500000}"#), Some(LeaseVerdict::Release { delay_ms: 2 }));
-        assert_eq!(verdict("-NAK"), Some(LeaseVerdict::Release { delay_ms: 0 }));
+        for (delay, delay_ms) in [("", 0), (" 5s", 5_000), (" 1m30.5s", 90_500), (" 250ms", 250), (" soon", 0)] {
+            assert_eq!(verdict(&format!("-NAK{delay}")), Some(LeaseVerdict::Release { delay_ms }), "{delay}");
+        }
 
         for malformed in ["$JS.ACK.S.c.1.0.1.1.0", "$JS.ACK.S.c.1.x.1.1.0", "$JS.ACK.1.1.1.1.0"] {
             assert_eq!(read(malformed, b""), None, "{malformed}");

@@ -1,6 +1,7 @@
 //! What a node does for its NATS clients as for those of the other doors. The clients block the test's own thread,
 //! and the nodes run on the runtime's others.
 mod index;
+mod jobs;
 mod publishes;
 
 use std::time::Duration;

@@ -11,6 +11,7 @@ pub(in crate::cursors) mod maintenance;
 mod ordered;
 mod passing;
 mod read;
+mod receipts;
 mod takes;
 mod turns;
 mod upgrade;

@@ -108,7 +108,7 @@ impl Cursors {
             }
             CursorCall::Settle(receipts) => {
                 handle.note_use(name, Duration::ZERO);
-                handle.settle(which, receipts).await.map(|_| Outcome::Changed(0))?
+                handle.acknowledge(which, receipts).await.map(|()| Outcome::Changed(0))?
             }
             CursorCall::SettleGeneration { generation, receipts } => {
                 handle.note_use(name, Duration::ZERO);

@@ -1,0 +1,56 @@
+//! What JetStream's requests and acknowledgements do to a stream of a few jobs. Storage level 4 serves all of it.
+use harness::nats::{Message, Nats};
+use node::seams::formats::Formats;
+use serde_json::{Value, json};
+
+use crate::support::node::{Node, start_with_doors};
+
+/// A node, and a client of its stream `jobs`.
+async fn start_with_jobs(count: usize) -> (Node, Nats) {
+    let node = start_with_doors(Formats::PREVIOUS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs.*"]}));
+    for number in 1..=count {
+        client.request(Message::new(&format!("jobs.{number}"), &number.to_string())).unwrap();
+    }
+    (node, client)
+}
+
+/// Creates or updates a durable consumer.
+fn put_consumer(client: &mut Nats, name: &str, mut config: Value) -> Value {
+    config["durable_name"] = name.into();
+    client.ask(&format!("CONSUMER.CREATE.jobs.{name}"), &json!({"config": config}))
+}
+
+/// The first answer to a pull.
+fn pull(client: &mut Nats, name: &str, request: &Value) -> Message {
+    client.request(Message::new(&format!("$JS.API.CONSUMER.MSG.NEXT.jobs.{name}"), &request.to_string())).unwrap()
+}
+
+fn settle(client: &mut Nats, job: &Message, verdict: &str) {
+    assert_eq!(client.request(Message::new(&job.reply, verdict)).unwrap().status(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_on_an_earlier_delivery_renews_the_lease() {
+    let (_node, mut client) = start_with_jobs(1).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    let first = pull(&mut client, "crew", &json!(1));
+    settle(&mut client, &first, "-NAK");
+    let second = pull(&mut client, "crew", &json!(1));
+    settle(&mut client, &second, "-NAK");
+
+    settle(&mut client, &first, "+WPI");
+    assert_eq!(pull(&mut client, "crew", &json!({"no_wait": true})).status(), "404 No Messages");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_termination_covers_earlier_messages_only_under_the_policy_all() {
+    let (_node, mut client) = start_with_jobs(4).await;
+    for (policy, pending) in [("all", 1), ("explicit", 3)] {
+        put_consumer(&mut client, policy, json!({"ack_policy": policy}));
+        let jobs = [(); 4].map(|()| pull(&mut client, policy, &json!(1)));
+        settle(&mut client, &jobs[2], "+TERM");
+        assert_eq!(client.ask(&format!("CONSUMER.INFO.jobs.{policy}"), &json!({}))["num_ack_pending"], pending);
+    }
+}
