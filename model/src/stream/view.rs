@@ -148,6 +148,10 @@ impl Cursor {
         self.progress
     }
 
+    pub fn delivered(&self) -> Delivered {
+        self.delivered
+    }
+
     /// The ack-set, whose outbox holds the dead letters.
     pub fn set(&self) -> &AckSet {
         &self.set

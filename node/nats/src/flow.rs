@@ -23,8 +23,6 @@ use super::{info, json};
 
 /// The most bytes of one take.
 const TAKE_BYTES: usize = 1 << 20;
-/// What a delivery counts besides its record and the names in its reply subject.
-const DELIVERY_BYTES: usize = 80;
 /// A burst ends after so many bytes, which fit many times between a client's free space and its cut-off.
 const BURST_BYTES: usize = 16 << 10;
 
@@ -162,7 +160,7 @@ impl Flow<'_> {
         let (budget, granted) = client.shared.budget.fetch(TAKE_BYTES).await;
 
         let strict = bytes_max.filter(|max| *max <= granted);
-        let overhead = DELIVERY_BYTES + self.stream_name().len() + self.cursor.name.len();
+        let overhead = ByteLimit::DELIVERY_BYTES + self.stream_name().len() + self.cursor.name.len();
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit(consumer)?;

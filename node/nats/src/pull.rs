@@ -201,7 +201,7 @@ async fn deliver(
         let round = flow.round(consumer, left.messages, left.bytes).await?;
         left.messages = left.messages.saturating_sub(round.messages);
         left.bytes = left.bytes.map(|bytes| bytes.saturating_sub(round.bytes));
-        if left.messages == 0 {
+        if left.messages == 0 || left.bytes == Some(0) {
             return if left.bytes > Some(0) { ends("409 Batch Completed") } else { Ok(None) };
         }
 

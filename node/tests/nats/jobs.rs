@@ -54,3 +54,22 @@ async fn a_termination_covers_earlier_messages_only_under_the_policy_all() {
         assert_eq!(client.ask(&format!("CONSUMER.INFO.jobs.{policy}"), &json!({}))["num_ack_pending"], pending);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_by_bytes_gets_exactly_the_messages_that_fit() {
+    let (_node, mut client) = start_with_jobs(10).await;
+    client.request(Message::new("jobs.long", &"x".repeat(500)).with_headers("Tenant: eu")).unwrap();
+
+    for (sample, name, headers_only) in [("a", "b", false), ("c", "d", true)] {
+        for name in [sample, name] {
+            put_consumer(&mut client, name, json!({"ack_policy": "explicit", "headers_only": headers_only}));
+        }
+        for _ in 0..11 {
+            let job = pull(&mut client, sample, &json!(1));
+            let bytes = job.subject.len() + job.reply.len() + job.headers.len() + job.body.len();
+            let refusal = pull(&mut client, name, &json!({"batch": 9, "max_bytes": bytes - 1}));
+            assert_eq!(refusal.status(), "409 Message Size Exceeds MaxBytes");
+            assert_eq!(pull(&mut client, name, &json!({"batch": 9, "max_bytes": bytes})).subject, job.subject);
+        }
+    }
+}

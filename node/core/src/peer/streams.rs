@@ -205,7 +205,7 @@ pub struct Pull {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ByteLimit {
     pub bytes: usize,
-    /// What a message counts besides its record.
+    /// What a message counts besides its record: `DELIVERY_BYTES`, and the names of its stream and its cursor.
     pub overhead: usize,
     /// Otherwise the first message passes whatever its size.
     pub is_strict: bool,
@@ -361,6 +361,11 @@ impl CursorCall {
             _ => None,
         }
     }
+}
+
+impl ByteLimit {
+    /// An estimate of what a delivery counts besides its record and the names in its reply subject.
+    pub const DELIVERY_BYTES: usize = 80;
 }
 
 impl RangeBound {

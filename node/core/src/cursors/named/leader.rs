@@ -12,6 +12,7 @@ mod ordered;
 mod passing;
 mod read;
 mod receipts;
+mod sizes;
 mod takes;
 mod turns;
 mod upgrade;

@@ -1,6 +1,6 @@
 //! Plans the takes that wait for one cursor: reads its due and its next unread records, and shares them out in order.
 //! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
@@ -50,15 +50,17 @@ impl Planned {
 }
 
 impl Waiting {
-    /// How many of the first entries the take gets.
-    fn share_of(&self, entries: &VecDeque<StreamEntry>) -> usize {
+    /// How many of the first entries the take gets. An entry without one of the exact `sizes` is estimated.
+    fn share_of(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
         let count = self.take.count.max(1).min(entries.len());
         let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
 
+        let names = overhead.saturating_sub(ByteLimit::DELIVERY_BYTES);
         let mut taken = 0;
-        let fitting = entries.iter().take(count).take_while(|StreamEntry { record, .. }| {
+        let fitting = entries.iter().take(count).take_while(|StreamEntry { position, record, .. }| {
             let body = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
-            taken += overhead + body + record.headers.bytes() + 2 * record.headers.len();
+            let estimate = overhead + body + record.headers.bytes() + 2 * record.headers.len();
+            taken += sizes.get(&position.offset).map_or(estimate, |size| names + size);
             taken <= bytes
         });
         fitting.count().max(if is_strict { 0 } else { count.min(1) })
@@ -156,10 +158,11 @@ impl Cursors {
 
         // A skipped message may free its key.
         let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
+        let sizes = handle.delivery_sizes(which, &takes, &fetched.entries)?;
         let mut left = VecDeque::from(fetched.entries);
         let mut planned = Vec::new();
         for waiting in takes {
-            let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left)).collect();
+            let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left, &sizes)).collect();
             if entries.is_empty()
                 && !left.is_empty()
                 && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
