@@ -43,6 +43,7 @@ pub use crate::peer::streams::{
 pub use named::gateway::handover::Handover;
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
+pub use named::leader::spent::SpentMessages;
 pub use named::operate::{CursorAddress, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
 pub use named::report::{LogReports, NamedCursorReport, ReportDepth};
 pub use page::{Page, StreamEntry};
@@ -98,6 +99,7 @@ struct Inner {
     /// The places for the takes that are being given back.
     giving_back: Semaphore,
     offers: watch::Sender<Offers>,
+    spent_listener: Mutex<Option<mpsc::Sender<SpentMessages>>>,
     work: mpsc::UnboundedSender<Work>,
     begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
 }
@@ -126,6 +128,7 @@ impl Cursors {
             blocked: usage::BlockedReads::default(),
             giving_back: Semaphore::new(named::gateway::handover::GIVEN_BACK_MAX),
             offers: watch::Sender::default(),
+            spent_listener: Mutex::default(),
             work,
             begun: Mutex::new(Some(begun)),
         }))

@@ -1,6 +1,7 @@
 //! Publish and subscribe by subject, across nodes, and the streams that listen to subjects (ADR 024). Owns this node's
 //! table of interests and its links to the others. A message for a subscriber is in memory only, and arrives at most
 //! once, in its publisher's order. Never waits for a subscriber.
+mod advisories;
 mod consumers;
 mod links;
 mod route;

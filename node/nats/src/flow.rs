@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, StreamEntry, StreamError, TakeRequest};
+use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
 use node_core::subjects::{Receiver, Recipients, ReplyInbox};
 use parking_lot::Mutex;
-use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 use wire::nats::{Headers, Message};
 
@@ -194,7 +193,13 @@ impl Flow<'_> {
         } else if !receipts.is_empty() {
             client.cursors().settle_leases(&permit, &receipts).await?;
         }
-        futures::future::join_all(leased.dead.into_iter().map(|offset| self.advise(consumer, offset))).await;
+        if !leased.dead.is_empty() {
+            let delivery_limit = json::limit(consumer.config.acks.max_deliver).unwrap_or(0);
+            client
+                .session
+                .advise(SpentMessages { cursor: self.cursor.clone(), offsets: leased.dead, delivery_limit })
+                .await;
+        }
         if round.messages < taken {
             // A further take would get the same messages, and reach nobody either.
             return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
@@ -244,20 +249,5 @@ impl Flow<'_> {
             None => self.send(message, Recipients::ReadersOf(self.cursor.stream.name())),
         };
         is_received.then(|| message.bytes())
-    }
-
-    /// Publishes the advisory of a message that has had all its deliveries.
-    async fn advise(&self, consumer: &Consumer, offset: i64) {
-        let stream = self.stream_name();
-        let name = &self.cursor.name;
-        let advisory = json!({
-            "type": "io.nats.jetstream.advisory.v1.max_deliver",
-            "id": format!("{:032x}", rand::random::<u128>()),
-            "timestamp": json::time(Some(self.client.shared.clock().wall_ms())),
-            "stream": stream, "consumer": name, "stream_seq": offset + 1,
-            "deliveries": consumer.config.acks.max_deliver.max(0),
-        });
-        let subject = format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{stream}.{name}");
-        self.client.session.announce(&subject, advisory.to_string().as_bytes()).await;
     }
 }

@@ -85,6 +85,7 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         biased;
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
         () = info::follow(&shared) => {}
+        () = shared.rooms.subjects.keep_advising() => {}
     }
 }
 

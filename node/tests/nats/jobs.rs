@@ -73,3 +73,19 @@ async fn a_pull_by_bytes_gets_exactly_the_messages_that_fit() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_announced_after_its_last_delivery_without_a_further_pull() {
+    let (node, mut client) = start_with_jobs(2).await;
+    let mut listener = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    listener.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.jobs.crew");
+    listener.flush().unwrap();
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "max_deliver": 1, "ack_wait": 600_000_000}));
+
+    for sequence in [1, 2] {
+        pull(&mut client, "crew", &json!(1));
+        let advisory = listener.receive().unwrap().json();
+        assert_eq!([&advisory["stream_seq"], &advisory["deliveries"]], [&json!(sequence), &json!(1)]);
+    }
+    assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_ack_pending"], 0);
+}

@@ -144,7 +144,7 @@ impl Subjects {
         Ok(self.session_of(caller, vhost))
     }
 
-    fn session_of(&self, caller: Caller, vhost: &str) -> SubjectSession {
+    pub(super) fn session_of(&self, caller: Caller, vhost: &str) -> SubjectSession {
         let bytes = Arc::new(Semaphore::new(SESSION_BYTES_MAX));
         SubjectSession {
             subjects: self.clone(),

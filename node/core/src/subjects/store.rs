@@ -168,7 +168,7 @@ impl SubjectSession {
     }
 
     /// Publishes a notice of the node, and waits until the stream and the queues that listen to it have it.
-    pub async fn announce(&self, subject: &str, payload: &[u8]) {
+    pub(super) async fn announce(&self, subject: &str, payload: &[u8]) {
         let node = self.of_node();
         let message = Message { subject, payload, ..Message::default() };
         let Ok(published) = node.publish(message, true) else { return };

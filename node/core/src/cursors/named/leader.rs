@@ -13,6 +13,7 @@ mod passing;
 mod read;
 mod receipts;
 mod sizes;
+pub(in crate::cursors) mod spent;
 mod takes;
 mod turns;
 mod upgrade;

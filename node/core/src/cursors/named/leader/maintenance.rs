@@ -1,6 +1,6 @@
 //! What the leader of a log does unasked: gives a stream its limits, trims it by age, closes unused cursors, advances
-//! filtered cursors, and announces push consumers to the nodes of their subscribers. A log that needs none of this
-//! costs nothing.
+//! filtered cursors, retires spent messages, and announces push consumers to the nodes of their subscribers. A log that
+//! needs none of this costs nothing.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -162,6 +162,7 @@ impl Cursors {
             return Ok(None);
         }
 
+        let until_spent = self.retire_spent(handle).await?;
         let mut pause = handle.expire(self.clock().wall_ms()).await?.min(self.trim_by_age(handle).await?);
 
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
@@ -176,7 +177,7 @@ impl Cursors {
         if limits.retention == RetentionPolicy::Interest {
             handle.trim_behind_filters().await?;
         }
-        Ok(Some(pause))
+        Ok(Some(pause.min(until_spent)))
     }
 
     /// The rules that the image has for the stream, if they are newer than the log's.

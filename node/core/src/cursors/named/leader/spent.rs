@@ -1,0 +1,72 @@
+//! Retires the messages whose last delivery is over, although no client pulls, and reports them to a listener.
+//! Invariant: a message is retired here only with room for its report. Without a listener it waits for a pull.
+use std::time::Duration;
+
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, LeaseVerdict, Receipt};
+use tokio::sync::mpsc;
+
+use super::Result;
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{Cursors, Handle, NamedCursor, StreamHandle};
+
+/// The reports that wait for the listener, each with up to a page of offsets.
+const REPORTS_MAX: usize = 64;
+
+/// Messages that have died, because they were due after their last delivery.
+pub struct SpentMessages {
+    pub cursor: NamedCursor,
+    pub offsets: Vec<i64>,
+    pub delivery_limit: u64,
+}
+
+impl Cursors {
+    /// The reports of the logs that are led here. A later listener replaces an earlier one.
+    pub(crate) fn listen_for_spent(&self) -> mpsc::Receiver<SpentMessages> {
+        let (listener, reports) = mpsc::channel(REPORTS_MAX);
+        *self.0.spent_listener.lock() = Some(listener);
+        reports
+    }
+
+    /// Returns when the next message may be spent.
+    pub(super) async fn retire_spent(&self, handle: &Handle) -> Result<Duration> {
+        let Some(listener) = self.0.spent_listener.lock().clone() else { return Ok(Duration::MAX) };
+        let now_ms = self.clock().wall_ms();
+        let mut pause = Duration::MAX;
+        let mut retirements = Vec::new();
+        handle.machine(|machine| {
+            for (which, cursor) in machine.stream().cursors() {
+                let Some(limit) = cursor.rules().delivery_limit else { continue };
+                let (receipts, until_next) = spent(cursor, machine, now_ms);
+                pause = pause.min(until_next);
+                if !receipts.is_empty() {
+                    retirements.push((which, cursor.name().to_owned(), limit, receipts));
+                }
+            }
+        })?;
+
+        for (which, name, limit, receipts) in retirements {
+            pause = Duration::ZERO;
+            let Ok(room) = listener.try_reserve() else { break };
+            let offsets = handle.settle(which, receipts).await?;
+            let cursor = StreamHandle::of_queue(handle.queue.clone()).cursor(&name);
+            room.send(SpentMessages { cursor, offsets, delivery_limit: limit.into() });
+        }
+        Ok(pause)
+    }
+}
+
+/// The verdicts for up to a page of spent messages that are due, and how long it is until a further lease ends.
+fn spent(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> (Vec<Receipt>, Duration) {
+    let mut receipts = Vec::new();
+    for offset in cursor.due(i64::MAX, machine.extent()).filter(|offset| *offset >= machine.log_start()) {
+        let Some(((_, owner), lease)) = cursor.leased(offset).zip(cursor.lease(offset)) else { continue };
+        if lease.due_ms > now_ms || receipts.len() == PAGE_MAX {
+            return (receipts, Duration::from_millis(lease.due_ms.abs_diff(now_ms)));
+        }
+        if cursor.is_spent(&owner) {
+            receipts.push(Receipt { offset, deliveries: owner.deliveries, verdict: LeaseVerdict::Retire });
+        }
+    }
+    (receipts, Duration::MAX)
+}
