@@ -1,4 +1,6 @@
 //! What JetStream's requests and acknowledgements do to a stream of a few jobs. Storage level 4 serves all of it.
+use std::time::Duration;
+
 use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
@@ -88,4 +90,21 @@ async fn a_message_is_announced_after_its_last_delivery_without_a_further_pull()
         assert_eq!([&advisory["stream_seq"], &advisory["deliveries"]], [&json!(sequence), &json!(1)]);
     }
     assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_ack_pending"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn identical_creations_at_once_all_succeed() {
+    let (node, mut client) = start_with_jobs(2).await;
+    client.request(Message::new("jobs.2", "newer")).unwrap();
+    // Such a consumer is made in several commits.
+    let config = json!({"durable_name": "crew", "deliver_policy": "last_per_subject", "filter_subject": "jobs.*"});
+    let creation = Message::new("$JS.API.CONSUMER.CREATE.jobs.crew", &json!({"config": config}).to_string());
+    let creation = creation.replying_to(&client.inbox());
+    node.disk.set_fsync(Duration::from_millis(50), Duration::from_millis(50));
+
+    (0..4).for_each(|_| client.publish(&creation));
+    for _ in 0..4 {
+        let answer = client.receive().unwrap().json();
+        assert_eq!(answer["num_pending"], 2, "{answer}");
+    }
 }

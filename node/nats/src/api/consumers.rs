@@ -1,4 +1,6 @@
 //! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases.
+use std::time::Duration;
+
 use model::controller::security::Operation;
 use model::stream::{Delivered, Ephemeral, Leases, NamedCursorView, Rules, StreamRefusal};
 use model::subject;
@@ -7,6 +9,7 @@ use node_core::cursors::{CursorStart, NamedCursor, RangeBound, ReadRange, Stream
 use node_core::subjects::SubjectError;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::{DESCRIPTIONS_MAX, Listing, NAMES_MAX, cluster_of};
 use crate::client::Client;
@@ -17,6 +20,8 @@ use crate::stream::{self, Retention, StreamConfig};
 
 /// When a cursor that never became a consumer is closed.
 const UNFINISHED_MS: i64 = 10_000;
+/// How often a request looks whether another one has finished the consumer.
+const UNFINISHED_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]
 struct Creation {
@@ -50,7 +55,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_among_others(client, &cursor, &config, &of_stream).await?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
-    let found = match client.cursors().describe_cursor(&seen).await {
+    let found = match finished_view(client, &seen).await {
         Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
         found => found,
     };
@@ -61,7 +66,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         Err(StreamError::Refused(StreamRefusal::NoCursor)) => {
             match open(client, &cursor, &new, &of_stream).await {
                 // Workers that start side by side all create their consumer.
-                Ok(()) | Err(Failure { err_code: 10013, .. }) => client.cursors().describe_cursor(&seen).await?,
+                Ok(()) | Err(Failure { err_code: 10013, .. }) => finished_view(client, &seen).await?,
                 Err(failure) => return Err(failure),
             }
         }
@@ -90,6 +95,21 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
     describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
+}
+
+/// Waits while another request is between the steps of [`open`].
+async fn finished_view(
+    client: &Client,
+    cursor: &Permit<Describe, NamedCursor>,
+) -> std::result::Result<NamedCursorView, StreamError> {
+    loop {
+        let view = client.cursors().describe_cursor(cursor).await?;
+        let is_unfinished = |leases: &Leases| leases.protocol_config.is_empty() && leases.expires_ms.is_some();
+        if !view.rules.leases.as_deref().is_some_and(is_unfinished) {
+            return Ok(view);
+        }
+        sleep(UNFINISHED_INTERVAL).await;
+    }
 }
 
 fn new_consumer(client: &Client, cursor: &NamedCursor, config: Config) -> Result<Consumer> {
