@@ -108,3 +108,19 @@ async fn identical_creations_at_once_all_succeed() {
         assert_eq!(answer["num_pending"], 2, "{answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_deliver_subject_gets_the_pending_messages_at_once() {
+    let (node, mut client) = start_with_jobs(2).await;
+    let mut worker = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    for subject in ["old", "new"] {
+        let ack_wait = Duration::from_secs(3_600).as_nanos();
+        put_consumer(
+            &mut client,
+            "crew",
+            json!({"ack_policy": "explicit", "ack_wait": ack_wait, "deliver_subject": subject}),
+        );
+        worker.subscribe(subject);
+        assert_eq!([(); 2].map(|()| worker.receive().unwrap().body), ["1", "2"]);
+    }
+}

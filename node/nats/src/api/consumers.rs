@@ -2,10 +2,10 @@
 use std::time::Duration;
 
 use model::controller::security::Operation;
-use model::stream::{Delivered, Ephemeral, Leases, NamedCursorView, Rules, StreamRefusal};
+use model::stream::{Delivered, Ephemeral, Id, LeaseVerdict, Leases, NamedCursorView, Receipt, Rules, StreamRefusal};
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
-use node_core::cursors::{CursorStart, NamedCursor, RangeBound, ReadRange, StreamError};
+use node_core::cursors::{CursorStart, NamedCursor, PendingQuery, RangeBound, ReadRange, StreamError};
 use node_core::subjects::SubjectError;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -89,8 +89,12 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         client.session.access().authorize(&client.session.caller, Delete, Strictly(NamedCursor::clone(&cursor)))?;
     }
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
+    let releases = releases_for(client, &seen, &known.config, &config).await?;
     let rules = rules(client, &cursor, &known.with(config), view.rules)?;
     client.cursors().replace_rules(&cursor, view.generation, rules).await?;
+    if !releases.is_empty() {
+        client.cursors().settle_leases(&cursor, &releases).await?;
+    }
     if let Some(offset) = again {
         client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
@@ -119,6 +123,26 @@ fn new_consumer(client: &Client, cursor: &NamedCursor, config: Config) -> Result
     let ephemeral = Ephemeral::of(&rules);
     let yields_name = ephemeral.as_ref().is_some_and(|it| client.session.borrows_name(cursor, it));
     Ok(Consumer { yields_name, ephemeral, ..new })
+}
+
+/// The receipts by which a new deliver subject gets the pending messages at once. A message that has had its last
+/// delivery keeps its lease, since it would only die sooner.
+async fn releases_for(
+    client: &Client,
+    cursor: &Permit<Describe, NamedCursor>,
+    known: &Config,
+    config: &Config,
+) -> Result<Vec<Receipt>> {
+    if config.push.deliver_subject == known.push.deliver_subject || config.acks.ack_policy == AckPolicy::None {
+        return Ok(Vec::new());
+    }
+    let all = PendingQuery { from: Id::ZERO, to: Id::MAX, consumer: None, min_idle_ms: 0, count: usize::MAX };
+    let pending = client.cursors().pending(cursor, all).await?;
+
+    let limit = json::limit(config.acks.max_deliver).unwrap_or(u64::MAX);
+    let verdict = LeaseVerdict::Release { delay_ms: 0 };
+    let repeatable = pending.into_iter().filter(|one| one.deliveries < limit);
+    Ok(repeatable.map(|one| Receipt { offset: one.position.offset, deliveries: one.deliveries, verdict }).collect())
 }
 
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
