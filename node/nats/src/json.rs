@@ -64,9 +64,10 @@ pub fn time(ms: Option<i64>) -> String {
     known.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| format!("{time:.3}"))
 }
 
+/// The first whole ms that is not before a time.
 pub fn time_ms(text: &str) -> Result<i64> {
     let time: jiff::Timestamp = text.parse().map_err(|_| Failure::new(400, 10025, format!("invalid time {text}")))?;
-    Ok(time.as_millisecond())
+    Ok(time.as_millisecond() + i64::from(i64::from(time.subsec_nanosecond()) % NANOS_PER_MS > 0))
 }
 
 /// A positive duration in whole ms, rounded up.
@@ -91,5 +92,12 @@ mod tests {
         assert!(is_read(&format!(r#"["\"{}"]"#, nested(99))));
         assert!(!is_read(&format!("\"{}\"", "x".repeat(BYTES_MAX))));
         assert_eq!(parse::<Value>(br#"{"a": {"b": null}}"#), Ok(serde_json::json!({"a": {}})));
+    }
+
+    #[test]
+    fn a_start_time_is_rounded_up() {
+        for (seconds, expected_ms) in [("01", 1_000), ("01.002", 1_002), ("01.002000001", 1_003), ("01.9999", 2_000)] {
+            assert_eq!(time_ms(&format!("1970-01-01T00:00:{seconds}Z")), Ok(expected_ms));
+        }
     }
 }

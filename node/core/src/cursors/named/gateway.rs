@@ -92,8 +92,11 @@ impl Cursors {
         self.check_disks(stream)?;
         let queue = stream.queue().clone();
 
+        // A stream of subjects rounds start times up. So it rounds its records' times up too, or a reader would miss a
+        // record that follows its start time within the same ms.
+        let time_ms = self.clock().stamp_ms() + i64::from(matches!(entry.id, WantedId::NextIf(_)));
         let mut batch = marked(BatchBuilder::new(Compression::None));
-        batch.push_with_headers(self.clock().stamp_ms(), entry.key, entry.value, entry.headers);
+        batch.push_with_headers(time_ms, entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
         if entry.headers.iter().any(|(name, _)| *name == PROPERTIES)
             && let Some(user) = self.0.cluster.access().only_user_id(entry.writer)
