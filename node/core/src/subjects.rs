@@ -3,6 +3,7 @@
 //! once, in its publisher's order. Never waits for a subscriber.
 mod advisories;
 mod consumers;
+mod deleted;
 mod links;
 mod route;
 mod search;

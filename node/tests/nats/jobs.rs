@@ -124,3 +124,17 @@ async fn a_new_deliver_subject_gets_the_pending_messages_at_once() {
         assert_eq!([(); 2].map(|()| worker.receive().unwrap().body), ["1", "2"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_messages_are_named_on_request() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    (1..600).for_each(|_| client.publish(&Message::new("jobs.a", "")));
+    client.request(Message::new("jobs.a", "")).unwrap();
+    let deleted = [2, 3, 300, 301, 600];
+    for sequence in deleted {
+        client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": sequence}));
+    }
+
+    assert_eq!(client.ask("STREAM.INFO.jobs", &json!({"deleted_details": true}))["state"]["deleted"], json!(deleted));
+    assert_eq!(client.ask("STREAM.INFO.jobs", &json!({}))["state"].get("deleted"), None);
+}

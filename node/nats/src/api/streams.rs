@@ -21,12 +21,15 @@ use crate::stream::{Config, StreamConfig};
 const AT_ONCE: usize = 32;
 /// The subjects of one page.
 const SUBJECTS_MAX: usize = 100_000;
+/// The deleted sequences that an answer names.
+const DELETED_MAX: usize = 100_000;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct InfoRequest {
     subjects_filter: String,
     offset: usize,
+    deleted_details: bool,
 }
 
 pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
@@ -84,13 +87,18 @@ pub async fn delete(client: &Client, name: &str) -> Result<Value> {
 }
 
 pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
-    let InfoRequest { subjects_filter, offset } = json::parse(request)?;
-    let mut answer = describe(client, &client.session.stream_for(Describe, name).await?).await?;
+    let InfoRequest { subjects_filter, offset, deleted_details } = json::parse(request)?;
+    let stream = client.session.stream_for(Describe, name).await?;
+    let mut answer = describe(client, &stream).await?;
+    let [first, end] = ["first_seq", "last_seq"].map(|field| answer["state"][field].as_i64().unwrap_or(0));
+    if deleted_details && answer["state"].get("num_deleted").is_some() {
+        let deleted = client.session.deleted_in(&stream, first - 1..end, DELETED_MAX).await?;
+        answer["state"]["deleted"] = deleted.into_iter().map(|offset| offset + 1).collect();
+    }
     if subjects_filter.is_empty() {
         return Ok(answer);
     }
 
-    let end = answer["state"]["last_seq"].as_i64().unwrap_or(0);
     let all =
         client.session.subjects_in(&client.session.stream_for(Read, name).await?, &[subjects_filter], end).await?;
     for (field, number) in [("total", all.len()), ("offset", offset), ("limit", SUBJECTS_MAX)] {
