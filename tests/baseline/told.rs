@@ -43,6 +43,8 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
             }
         }
         _ if old == new => {}
+        // 0.2.0 gives no lag for a Redis group that has deleted entries ahead.
+        (Value::Null, Value::Number(_)) if path.contains("redis") && path.ends_with("/lag") => {}
         _ => found.push(format!("{path}: {}, now {}", short(old), short(new))),
     }
 }

@@ -104,3 +104,14 @@ async fn a_read_counts_the_bytes_of_its_entries_and_not_of_their_batch() {
     let fetched = node.rooms().metrics().traffic_of("jobs").fetched_bytes.get();
     assert!((1_000..2_000).contains(&fetched), "{fetched}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lag_of_a_group_leaves_out_deleted_entries() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Client::connect(&node).await;
+    client
+        .ask("XGROUP CREATE jobs workers 0 MKSTREAM; XADD jobs 1-1 a 1; XADD jobs 2-1 a 1; XADD jobs 3-1 a 1", 7)
+        .await;
+    assert_eq!(client.ask("XDEL jobs 2-1", 1).await, [":1"]);
+    assert_eq!(client.ask("XINFO GROUPS jobs", 22).await[20..], ["lag", ":2"]);
+}

@@ -1,5 +1,5 @@
 //! XLEN and XINFO. A reply that is made of several calls shows no single moment.
-use model::stream::{Id, NamedCursorView, Pending, StreamView};
+use model::stream::{Id, NamedCursorView, Pending};
 use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{NamedCursor, PendingQuery, RangeBound, ReadRange, StreamEntry, StreamHandle};
 use wire::resp::Reply;
@@ -55,7 +55,7 @@ pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         let mut groups = Vec::new();
         let mut room = GATHERED_BYTES_MAX;
         for group in groups_of(client, &stream).await? {
-            groups.push(group.in_full(client, &view, count, &mut room).await?);
+            groups.push(group.in_full(client, count, &mut room).await?);
         }
         fields.extend([("entries", entries.into_array()), ("groups", Reply::Array(groups))]);
     } else {
@@ -81,7 +81,6 @@ async fn outermost(
 
 pub async fn groups(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let stream = client.stream(Describe, words.name()?)?;
-    let view = client.cursors().describe(&stream).await?;
     Ok(Reply::array(groups_of(client, &stream).await?.into_iter().map(|group| {
         Reply::Map(vec![
             ("name", group.view.name.clone().into()),
@@ -89,7 +88,7 @@ pub async fn groups(client: &Client, mut words: Words<'_>) -> Result<Reply> {
             ("pending", group.view.pending.into()),
             ("last-delivered-id", id_reply(group.view.progress.last)),
             ("entries-read", group.view.progress.read.into()),
-            ("lag", group.lag(&view).into()),
+            ("lag", group.view.unread.into()),
         ])
     })))
 }
@@ -118,15 +117,7 @@ async fn groups_of(client: &Client, stream: &Permit<Describe, StreamHandle>) -> 
 }
 
 impl Group {
-    /// As in Redis, the lag is unknown while deleted entries may lie ahead.
-    fn lag(&self, stream: &StreamView) -> Option<u64> {
-        let progress = self.view.progress;
-        let has_holes = stream.length < stream.next.abs_diff(stream.start);
-        let is_past_holes = progress.read.is_some() && progress.last > stream.last_removed;
-        (!has_holes || is_past_holes || progress.last == stream.last).then_some(self.view.unread)
-    }
-
-    async fn in_full(&self, client: &Client, stream: &StreamView, count: usize, room: &mut usize) -> Result<Reply> {
+    async fn in_full(&self, client: &Client, count: usize, room: &mut usize) -> Result<Reply> {
         let query = |consumer| PendingQuery { from: Id::ZERO, to: Id::MAX, consumer, min_idle_ms: 0, count };
         let row = |one: Pending| vec![id_reply(one.position.id), one.delivered_ms.into(), one.deliveries.into()];
 
@@ -156,7 +147,7 @@ impl Group {
             ("name", self.view.name.clone().into()),
             ("last-delivered-id", id_reply(self.view.progress.last)),
             ("entries-read", self.view.progress.read.into()),
-            ("lag", self.lag(stream).into()),
+            ("lag", self.view.unread.into()),
             ("pel-count", self.view.pending.into()),
             ("pending", pending),
             ("consumers", Reply::Array(consumers)),
