@@ -9,7 +9,7 @@ use node::cursors::{
     ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
 };
 use node::rooms::Rooms;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::queues::{declare, leader_and_other};
 use crate::support::node::{Node, start, start_three, until};
@@ -156,4 +156,28 @@ async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
     let (got, counted) =
         tokio::join!(timeout(SILENCE, cursors.get(&readable)), timeout(SILENCE, cursors.counts(&queue)));
     assert!(got.is_err() && counted.is_err(), "{got:?} {counted:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_leader_knows_when_a_consumer_last_asked_in_vain() {
+    let mut nodes = start_three().await;
+    let stream = create(nodes[0].rooms(), "polled").await;
+    let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
+    let (leader, rooms) = (leader.id, other.rooms().clone());
+    let cursors = rooms.queues.cursors();
+    let cursor = Permit::node(stream.cursor("workers"));
+    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+    cursors.add_consumer(&cursor, "ann").await.expect("a new consumer");
+
+    let described = Permit::node(stream.cursor("workers"));
+    let added_ms = cursors.consumers_of(&described).await.expect("consumers")[0].seen_ms;
+    for _ in 0..3 {
+        let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
+        cursors.take(&cursor, take, &cursors.handover()).await.expect("a page");
+        sleep(Duration::from_millis(700)).await;
+    }
+
+    let place = nodes.iter().position(|node| node.id == leader).expect("the leader");
+    nodes.remove(place).running.kill().await;
+    assert!(cursors.consumers_of(&described).await.expect("consumers")[0].seen_ms > added_ms);
 }

@@ -2,16 +2,14 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerConflict, ConsumerView, Contents, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView,
+    Claimed, ConsumerConflict, ConsumerView, Contents, CursorRef, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView,
     NamedCursorView, Outline, Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms,
     UnmetCondition, Unsent, Usage,
 };
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, CursorCall, CursorStart, Delivery, Leased, LoadStep,
-    Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount,
-    SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
@@ -30,6 +28,7 @@ fn calls() {
         let trim = |keep| Call::Trim(TrimRequest { keep, as_of: Some(301), block: 100, limit: Some(10_000) });
         let back =
             ReadRange { to: RangeBound::TimeMs(NOW), backwards: true, ..ReadRange::tail(RangeBound::Id(ID), 100) };
+        let seen = ConsumerSeen { cursor: CursorRef { number: 1, generation: 70_000 }, consumer: name(), at_ms: NOW };
         variants!(golden, Call {
             Describe: Call::Describe;
             Subjects: Call::Subjects { patterns: vec!["orders.>".to_owned()], span: 5..301 };
@@ -46,6 +45,7 @@ fn calls() {
             Search: Call::Search(back, "orders.>".to_owned());
             Erase: Call::Erase(vec![AT]);
             OpenWith: Call::OpenWith { name: name(), token: TOKEN, from: CursorStart::Offset(300), rules: Named::default() };
+            Seen: Call::Seen(vec![seen.clone()]);
         });
 
         let claim = |of| CursorCall::Claim {

@@ -7,7 +7,7 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
-    Claimed, ConsumerView, Contents, Count, Id, NamedCursorView, Outline, Pending, Position, Receipt, Rules,
+    Claimed, ConsumerView, Contents, Count, CursorRef, Id, NamedCursorView, Outline, Pending, Position, Receipt, Rules,
     StreamRefusal, StreamView, Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,16 @@ pub enum Call {
         patterns: Vec<String>,
         span: Range<i64>,
     },
+    /// From a leader to its followers, from storage level 5 on.
+    Seen(Vec<ConsumerSeen>),
+}
+
+/// When a consumer last asked for messages and got none, in ms since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerSeen {
+    pub cursor: CursorRef,
+    pub consumer: String,
+    pub at_ms: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,8 @@ pub(in crate::cursors) struct NamedHandle {
     pub has_letters: Notify,
     /// Notified when the log's need for maintenance may have changed.
     pub needs_maintenance: Notify,
+    /// Notified when a consumer has asked and got nothing.
+    pub has_seen: Notify,
     /// The records that readers and named cursors have got since the last sample.
     pub records_read: AtomicU64,
     /// The offset below which this replica's index of subjects has every record.

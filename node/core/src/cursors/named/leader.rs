@@ -3,6 +3,7 @@
 pub(in crate::cursors) mod cache;
 mod cursor;
 pub(in crate::cursors) mod index;
+mod idle;
 pub(in crate::cursors) mod jobs;
 mod leases;
 mod load;
@@ -120,7 +121,7 @@ fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
 
 impl Cursors {
     pub(in crate::cursors) async fn serve_call(&self, handle: &Handle, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
-        if !handle.is_open() {
+        if !handle.is_open() && !matches!(call, Call::Seen(_)) {
             return Err(CallError::Retry);
         }
         // A loading log still has its removed records, and lacks others.
@@ -154,6 +155,10 @@ impl Cursors {
             Call::Wait { cursor, seen } => {
                 cursor.iter().for_each(|name| handle.note_use(name, WAIT));
                 handle.wait(cursor.as_deref(), seen, self.clock().as_ref()).await?
+            }
+            Call::Seen(notice) => {
+                handle.note_seen(notice);
+                Outcome::Changed(0)
             }
 
             Call::Trim(trim) => self.trim_here(handle, trim).await?,

@@ -1,4 +1,4 @@
-//! What the leader of a stream remembers besides the log. The next leader does without it.
+//! What the leader of a stream remembers besides the log. The next leader can do without it.
 use std::collections::BTreeMap;
 
 use model::stream::{CursorRef, Id, Position};
@@ -42,6 +42,11 @@ pub(super) struct CountedStretch {
 }
 
 impl LeaderCache {
+    /// Forgets all but the times of consumers, which hold in any term.
+    pub(in crate::cursors) fn reset(&mut self) {
+        *self = Self { seen_ms: std::mem::take(&mut self.seen_ms), ..Self::default() };
+    }
+
     pub(super) fn note_end(&mut self, end: Position) {
         if self.ends.len() >= PAGE_ENDS_MAX {
             self.ends.clear();

@@ -33,6 +33,7 @@ impl Handle {
     pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
         self.of_named.cache().bound_seen();
         self.of_named.cache().seen_ms.insert((which, consumer), now_ms);
+        self.of_named.has_seen.notify_one();
     }
 
     /// The confirmation of an empty take is awaited here, so that it holds up no turn.

@@ -14,7 +14,6 @@ use super::length::Counting;
 use super::pending::PendingCommit;
 use super::{AGAIN, Background, Handle, Leader, cursor_config, recent};
 use crate::cursors::Cursors;
-use crate::cursors::named::leader::cache::LeaderCache;
 
 impl Leader {
     /// Takes over once this node leads and knows all committed entries.
@@ -104,7 +103,7 @@ impl Leader {
     /// Closes the queue, refuses all waiting callers and drops the work in flight.
     pub(super) fn step_down(&mut self) {
         self.handle.open.store(false, Ordering::Release);
-        *self.handle.of_named.cache() = LeaderCache::default();
+        self.handle.of_named.cache().reset();
         std::mem::take(&mut self.pending).dismiss();
         if let Some(in_flight) = self.in_flight.take() {
             in_flight.refuse();
