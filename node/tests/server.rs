@@ -3,6 +3,7 @@ mod amqp;
 mod cluster;
 mod kafka;
 mod kinds;
+mod line;
 mod nats;
 mod queues;
 mod redis;

@@ -41,6 +41,7 @@ pub use crate::peer::streams::{
     ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
 };
 pub use named::gateway::handover::Handover;
+pub use named::gateway::lines::LinePlace;
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
 pub use named::leader::spent::SpentMessages;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{ByteLimit, Delivery, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
+use node_core::cursors::{ByteLimit, Delivery, LinePlace, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
 use node_core::subjects::{Receiver, Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -96,14 +96,14 @@ impl Flow<'_> {
         }
     }
 
-    /// Waits until a take may find more, or the flow is not wanted. Cancel safe.
-    pub async fn news(&self, consumer: &Consumer, seen: ReadWatermark) -> Result<(), StreamError> {
+    /// Waits until the place has a turn, or the flow is not wanted. Cancel safe.
+    pub async fn news(&self, consumer: &Consumer, place: &LinePlace, seen: ReadWatermark) -> Result<(), StreamError> {
         let permit = self.permit(consumer)?;
         tokio::select! {
             biased;
             () = self.unwanted() => Ok(()),
             forbidden = self.client.session.access().revoked(|| self.permit(consumer).map(drop)) => Err(forbidden),
-            news = self.client.cursors().wait_unread(&permit, seen) => news,
+            news = self.client.cursors().wait_turn(&permit, place, seen) => news,
         }
     }
 
@@ -146,12 +146,14 @@ impl Flow<'_> {
         }
     }
 
-    /// Takes and sends up to `count` messages, within `bytes_max` if that is set.
+    /// Takes and sends up to `count` messages, within `bytes_max` if that is set. A flow that will wait for
+    /// more has a place.
     pub async fn round(
         &self,
         consumer: &Consumer,
         count: usize,
         bytes_max: Option<usize>,
+        place: Option<&LinePlace>,
     ) -> Result<Round, StreamError> {
         let client = self.client;
         client.output.wait_for_space().await;
@@ -164,7 +166,7 @@ impl Flow<'_> {
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit(consumer)?;
         let mut handover = client.cursors().handover();
-        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, &handover).await?;
+        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
         let taken = page.entries.len();
 
         let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };

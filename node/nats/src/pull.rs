@@ -196,9 +196,11 @@ async fn deliver(
     let expires = json::ms(request.expires).map(|ms| Duration::from_millis(ms.unsigned_abs()));
     let until = at + expires.unwrap_or(FOR_EVER).saturating_sub(EARLY);
     let ends = |status: &str| Ok(Some(status.to_owned()));
+    let may_wait = !request.no_wait || expires.is_some();
+    let place = flow.client.cursors().line_place(&flow.cursor, !request.no_wait);
 
     while flow.is_wanted() {
-        let round = flow.round(consumer, left.messages, left.bytes).await?;
+        let round = flow.round(consumer, left.messages, left.bytes, may_wait.then_some(&place)).await?;
         left.messages = left.messages.saturating_sub(round.messages);
         left.bytes = left.bytes.map(|bytes| bytes.saturating_sub(round.bytes));
         if left.messages == 0 || left.bytes == Some(0) {
@@ -209,12 +211,12 @@ async fn deliver(
         match round.drained {
             _ if Instant::now() >= until => return ends("408 Request Timeout"),
             None => {}
-            Some(_) if request.no_wait && !has_some && expires.is_none() => return ends("404 No Messages"),
+            Some(_) if !may_wait && !has_some => return ends("404 No Messages"),
             Some(_) if request.no_wait && has_some => return ends("408 Request Timeout"),
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
-            Some(seen) => match timeout_at(until, flow.news(consumer, seen)).await {
+            Some(seen) => match timeout_at(until, flow.news(consumer, &place, seen)).await {
                 Ok(news) => news?,
                 Err(_) => return ends("408 Request Timeout"),
             },

@@ -1,5 +1,5 @@
 //! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
-//! own node takes them, with the subscriber's rights. Several subscribers share the takes.
+//! own node takes them, with the subscriber's rights. Several subscribers wait in the cursor's line.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::failure::{Failure, Result};
 use super::flow::{Flow, Sent};
 use super::subscriber::Subscriber;
 
-/// The most messages of one take. A member of a group takes few, and at first one, so that the others get their share.
+/// The most messages of one take. A member of a group takes few, so that a backlog is left for later members.
 const TAKEN_MAX: usize = 4_096;
 const TAKEN_BY_MEMBER_MAX: usize = 64;
 /// With flow control the client is asked after so many bytes, and must have answered after as many more.
@@ -77,18 +77,17 @@ async fn deliver(
     consumer: &Consumer,
     subscriber: &Subscriber,
 ) -> std::result::Result<(), StreamError> {
-    let (mut count, count_max) =
-        if subscriber.group.is_some() { (1, TAKEN_BY_MEMBER_MAX) } else { (TAKEN_MAX, TAKEN_MAX) };
+    let count = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
+    let place = flow.client.cursors().line_place(&flow.cursor, true);
     let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
     while flow.is_wanted() {
-        let round = match flow.round(consumer, count, None).await {
+        let round = match flow.round(consumer, count, None, Some(&place)).await {
             Err(StreamError::Unavailable(_)) => continue,
             round => round?,
         };
 
-        count = (count + round.messages).min(count_max);
         unasked_bytes += round.bytes;
         if consumer.config.push.flow_control && unasked_bytes >= WINDOW_BYTES {
             if std::mem::replace(&mut has_asked, true) {
@@ -97,8 +96,9 @@ async fn deliver(
             flow.send_status(Headers::status("100 FlowControl Request"), &request);
             unasked_bytes = 0;
         }
-        if let Some(seen) = round.drained {
-            flow.news(consumer, seen).await?;
+        // A full take has left the line, and the next one joins it again.
+        if let Some(seen) = round.drained.filter(|_| round.messages < count) {
+            flow.news(consumer, &place, seen).await?;
         }
     }
     Ok(())

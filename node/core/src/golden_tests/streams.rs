@@ -9,7 +9,7 @@ use model::stream::{
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, Ticket, TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
@@ -17,6 +17,7 @@ const TOKEN: u64 = u64::MAX / 3;
 const ID: Id = Id { ms: NOW as u64, seq: 301 };
 pub(super) const AT: Position = Position { offset: 300, id: ID };
 const SEEN: ReadWatermark = ReadWatermark { next: 301, applied: 70_000 };
+const TICKET: Ticket = Ticket { gateway: TOKEN, number: 300, wants_rest: true };
 
 fn name() -> String {
     "workers".to_owned()
@@ -74,6 +75,10 @@ fn calls() {
             SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
             GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
             SettleGeneration: CursorCall::SettleGeneration { generation: 70_000, receipts: Vec::new() };
+            TakeInLine: CursorCall::TakeInLine { take: pull.take.clone(), token: TOKEN, ticket: TICKET };
+            PullInLine: CursorCall::PullInLine { pull: pull.clone(), token: TOKEN, ticket: TICKET };
+            AwaitTurns: CursorCall::AwaitTurns { gateway: TOKEN, places: vec![(TICKET, 500)] };
+            Leave: CursorCall::Leave { gateway: TOKEN, numbers: vec![5, 300] };
         });
     });
 }
@@ -132,6 +137,7 @@ fn outcomes() {
             Claimed: Outcome::Claimed(Claimed { messages: vec![AT], dropped: vec![ID] }, Some(ID));
             Usage: Outcome::Usage(Report(usage));
             Pulled: Outcome::Pulled(page(), leased.clone());
+            Turns: Outcome::Turns(vec![5, 300]);
         });
         variants!(golden, CallError as Unserved {
             Retry as Again: CallError::Retry;

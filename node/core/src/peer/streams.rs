@@ -112,6 +112,38 @@ pub enum CursorCall {
         generation: u64,
         receipts: Vec<Receipt>,
     },
+    /// As `Take`, for a consumer that waits in the cursor's line if it gets too little. From storage level 5 on, as are
+    /// the next three.
+    TakeInLine {
+        take: TakeRequest,
+        token: u64,
+        ticket: Ticket,
+    },
+    PullInLine {
+        pull: Pull,
+        token: u64,
+        ticket: Ticket,
+    },
+    /// Keeps or adds these places, each with the count of messages that it wants. Answered within a short time with the
+    /// gateway's places that have a turn, and at once if the line has no place of the gateway.
+    AwaitTurns {
+        gateway: u64,
+        places: Vec<(Ticket, usize)>,
+    },
+    Leave {
+        gateway: u64,
+        numbers: Vec<u64>,
+    },
+}
+
+/// Names a place in the line of a cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ticket {
+    /// Drawn at each start of a node.
+    pub gateway: u64,
+    pub number: u64,
+    /// The consumer stays in line after a take that gives it a part of its count.
+    pub wants_rest: bool,
 }
 
 /// A step of filling a stream from a backup. Each may be repeated.
@@ -304,6 +336,8 @@ impl SubjectCount {
         self.count += other.count;
         self.last = self.last.max(other.last);
     }
+    /// The numbers of places.
+    Turns(Vec<u64>),
 }
 
 /// A page on its way.
@@ -359,12 +393,22 @@ impl CursorCall {
             Self::Configure(_) | Self::Revive(_) | Self::Close { .. } | Self::GiveBack(_) => false,
             Self::Pull { .. } | Self::Settle(_) | Self::Skip(_) | Self::SetRules { .. } => false,
             Self::SettleGeneration { .. } => false,
+            Self::TakeInLine { .. } => true,
+            Self::PullInLine { .. } | Self::AwaitTurns { .. } | Self::Leave { .. } => false,
+        }
+    }
+
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        match self {
+            Self::TakeInLine { ticket, .. } | Self::PullInLine { ticket, .. } => Some(*ticket),
+            _ => None,
         }
     }
 
     pub(crate) fn consumer(&self) -> Option<&String> {
         match self {
             Self::Take { take, .. } | Self::Pull { pull: Pull { take, .. }, .. } => Some(&take.consumer),
+            Self::TakeInLine { take, .. } | Self::PullInLine { pull: Pull { take, .. }, .. } => Some(&take.consumer),
             Self::Claim { claim, .. } => Some(&claim.consumer),
             Self::Pending(query) => query.consumer.as_ref(),
             Self::AddConsumer(name) | Self::RemoveConsumer(name) => Some(name),

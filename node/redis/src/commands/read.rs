@@ -1,17 +1,21 @@
 //! XREAD and XREADGROUP: look at each key, and if none has entries, wait for any of them and look again.
 //! Invariants: only waits are cancelled, never a take; entries that a consumer has taken are sent to it, or are given
 //! back and its connection ends.
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, ready, try_join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use model::GroupId;
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{
-    BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, NamedCursor, RangeBound, ReadRange, ReadWatermark,
-    StreamEntry, StreamHandle, TakeRequest,
+    BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, LinePlace, NamedCursor, RangeBound, ReadRange,
+    ReadWatermark, StreamEntry, StreamHandle, TakeRequest,
 };
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::resp::{Reply, Verb, shown};
 
@@ -120,7 +124,8 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
     let began = Instant::now();
     let until = options.block.filter(|_| may_block).map(|block| began + block);
     let handover = client.cursors().handover();
-    let mut reader = Reader { client, handover: &handover, options, began, until, is_first: true };
+    let places = Mutex::default();
+    let mut reader = Reader { client, handover: &handover, places: &places, options, began, until, is_first: true };
     reader.check(&keys).await?;
 
     let mut blocked = None;
@@ -143,7 +148,8 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
             }
         }
         if !news.is_empty() {
-            drop(blocked);
+            drop((blocked, waits));
+            places.lock().clear();
             client.hand_over(&handover, began)?;
             return send(client, news).await;
         }
@@ -195,6 +201,8 @@ async fn send(client: &Client, news: Vec<(&str, Found<'_>)>) -> Result<Reply> {
 struct Reader<'a> {
     client: &'a Client,
     handover: &'a Handover,
+    /// The consumer's places in its group's lines, by log.
+    places: &'a Mutex<BTreeMap<GroupId, Arc<LinePlace>>>,
     options: Options<'a>,
     began: Instant,
     /// Set if the command may block.
@@ -312,13 +320,16 @@ impl<'a> Reader<'a> {
             return Ok(Found::Owned(cursor, owned));
         }
 
+        let new_place = || Arc::new(cursors.line_place(&cursor, false));
+        let place = self.places.lock().entry(cursor.stream.group()).or_insert_with(new_place).clone();
         let mut seen = ReadWatermark::default();
         if !self.is_down(&cursor.stream) {
             let Options { count, needs_ack, .. } = self.options;
             let take = TakeRequest { consumer: member.consumer.to_owned(), count };
             // Accepted entries cannot go back, so those of NOACK are handed over by themselves.
             let own = cursors.handover();
-            let page = cursors.take(&cursor, take, if needs_ack { self.handover } else { &own }).await?;
+            let handover = if needs_ack { self.handover } else { &own };
+            let page = cursors.take_in_line(&cursor, take, self.until.and(Some(&*place)), handover).await?;
             if !needs_ack {
                 self.client.hand_over(&own, self.began)?;
                 cursors.accept(&cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
@@ -330,7 +341,7 @@ impl<'a> Reader<'a> {
             }
             seen = page.seen;
         }
-        Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait_unread(&cursor, seen).await) })))
+        Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait_turn(&cursor, &place, seen).await) })))
     }
 
     fn keep(self, entries: &[StreamEntry]) -> Result<Found<'a>> {

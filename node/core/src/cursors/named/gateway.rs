@@ -1,5 +1,6 @@
 //! The gateway's side of streams: appending, reading, waiting and trimming, through any node. `cursor` has the
-//! named cursors, `leases` what those with leases add, and `handover` the deliveries that reach no client.
+//! named cursors, `leases` what those with leases add, `lines` their waits, and `handover` the deliveries that reach
+//! no client.
 //! Invariant: a call is repeated, with later leaders too, until one answers or `LEADER_TIMEOUT` is over.
 mod cursor;
 pub(in crate::cursors) mod handover;

@@ -6,10 +6,12 @@ use tokio::sync::Notify;
 
 use super::leader::cache::LeaderCache;
 use super::leader::jobs::Turns;
+use super::leader::lines::Lines;
 
 #[derive(Default)]
 pub(in crate::cursors) struct NamedHandle {
     pub turns: Turns,
+    pub lines: Lines,
     cache: Mutex<LeaderCache>,
     /// Notified when a named cursor may have dead letters to send.
     pub has_letters: Notify,

@@ -1,11 +1,13 @@
 //! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
-//! `turns`, and is answered after its commit. Keeps no state except a cache.
+//! `turns`, and is answered after its commit. Keeps no state except a cache and the lines of waiting consumers.
 pub(in crate::cursors) mod cache;
 mod cursor;
 pub(in crate::cursors) mod index;
 mod idle;
 pub(in crate::cursors) mod jobs;
 mod leases;
+mod line;
+pub(in crate::cursors) mod lines;
 mod load;
 mod locate;
 pub(in crate::cursors) mod maintenance;
@@ -15,6 +17,7 @@ mod read;
 mod receipts;
 mod sizes;
 pub(in crate::cursors) mod spent;
+mod shares;
 mod takes;
 mod turns;
 mod upgrade;

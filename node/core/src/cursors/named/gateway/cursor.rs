@@ -9,7 +9,7 @@ use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write}
 use crate::cursors::letters::keeps_letters;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{
-    ClaimRequest, ClaimTarget, CursorStart, Cursors, Handover, NamedCursor, Page, PendingQuery, ReadWatermark,
+    ClaimRequest, ClaimTarget, CursorStart, Cursors, Handover, LinePlace, NamedCursor, Page, PendingQuery,
     StreamHandle, TakeRequest,
 };
 use crate::peer::streams::{Call, CursorCall, Outcome};
@@ -125,27 +125,34 @@ impl Cursors {
         take: TakeRequest,
         handover: &Handover,
     ) -> Result<Page, StreamError> {
+        self.take_in_line(cursor, take, None, handover).await
+    }
+
+    /// As [`Self::take`]. With a place, the page is also empty if the messages are dealt to those ahead in the line.
+    pub async fn take_in_line(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        take: TakeRequest,
+        place: Option<&LinePlace>,
+        handover: &Handover,
+    ) -> Result<Page, StreamError> {
         let token = rand::random();
         loop {
-            let page = match handover.call(cursor, token, CursorCall::Take { take: take.clone(), token }).await? {
+            let call = match place.and_then(|place| place.begin_take(take.count)) {
+                Some(ticket) => CursorCall::TakeInLine { take: take.clone(), token, ticket },
+                None => CursorCall::Take { take: take.clone(), token },
+            };
+            let page = match handover.call(cursor, token, call).await? {
                 (Outcome::Page(packed), parts) => Page::unpack(packed, &parts),
                 (other, _) => return Err(unexpected(&other)),
             };
             if !page.entries.is_empty() || page.left == 0 {
+                if let Some(place) = place {
+                    place.end_take(page.entries.len());
+                }
                 return Ok(page);
             }
         }
-    }
-
-    /// Waits until a take may find what an empty one has not, through any elections. Fails once the cursor or its log
-    /// is gone. Writes nothing; cancel safe.
-    pub async fn wait_unread(
-        &self,
-        cursor: &Permit<Read, NamedCursor>,
-        seen: ReadWatermark,
-    ) -> Result<(), StreamError> {
-        let _first = self.0.lines.first(cursor.stream.group(), &cursor.name).await;
-        self.wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen }).await
     }
 
     /// Acknowledges messages, whoever owns them, and returns how many were pending.

@@ -8,7 +8,7 @@ use model::stream::{Receipt, Rules, StreamRefusal};
 use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{ByteLimit, CursorStart, Cursors, Handover, Leased, NamedCursor, Page, TakeRequest};
+use crate::cursors::{ByteLimit, CursorStart, Cursors, Handover, Leased, LinePlace, NamedCursor, Page, TakeRequest};
 use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
 
 impl Cursors {
@@ -51,19 +51,30 @@ impl Cursors {
         Ok(())
     }
 
-    /// As [`Self::take`], with the messages that are due before the unread ones. The page may be empty though more is
-    /// left. `note` is the [digest](super::digest) of the note by which the caller will deliver.
+    /// As [`Self::take_in_line`], with the messages that are due before the unread ones. The page may be empty though
+    /// more is left. `note` is the [digest](super::digest) of the note by which the caller will deliver.
     pub async fn pull(
         &self,
         cursor: &Permit<Read, NamedCursor>,
         take: TakeRequest,
         fit: ByteLimit,
         note: u128,
+        place: Option<&LinePlace>,
         handover: &Handover,
     ) -> Result<(Page, Leased), StreamError> {
         let token = rand::random();
-        match handover.call(cursor, token, CursorCall::Pull { pull: Pull { take, fit, note }, token }).await? {
-            (Outcome::Pulled(packed, leased), parts) => Ok((Page::unpack(packed, &parts), leased)),
+        let pull = Pull { take, fit, note };
+        let call = match place.and_then(|place| place.begin_take(pull.take.count)) {
+            Some(ticket) => CursorCall::PullInLine { pull, token, ticket },
+            None => CursorCall::Pull { pull, token },
+        };
+        match handover.call(cursor, token, call).await? {
+            (Outcome::Pulled(packed, leased), parts) => {
+                if let Some(place) = place {
+                    place.end_take(packed.records.len());
+                }
+                Ok((Page::unpack(packed, &parts), leased))
+            }
             (other, _) => Err(unexpected(&other)),
         }
     }
@@ -100,10 +111,5 @@ impl Cursors {
             self.call(&cursor.stream, cursor.call(call)).await?;
         }
         Ok(())
-    }
-
-    /// How many consumers of this node wait for the cursor.
-    pub fn waiting_for(&self, cursor: &NamedCursor) -> usize {
-        self.0.lines.length(cursor.stream.group(), &cursor.name)
     }
 }

@@ -11,10 +11,13 @@ use model::stream::{
     self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Reply, StreamRefusal,
 };
 
-use super::{Result, packed};
+use super::{Result, WAIT, packed};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ByteLimit, ClaimRequest, ClaimTarget, Cursors, Handle, Page, PendingQuery, TakeRequest};
-use crate::peer::streams::{CallError, CursorCall, Outcome};
+use crate::peer::streams::{CallError, CursorCall, Outcome, Ticket};
+
+/// The pause of a take that is to be repeated because other consumers have yet to take their shares.
+const SHARES_DELAY: Duration = Duration::from_millis(2);
 
 impl Handle {
     async fn find(&self, name: &str) -> Result<CursorRef> {
@@ -43,10 +46,16 @@ impl Handle {
         take: TakeRequest,
         fit: Option<ByteLimit>,
         token: u64,
+        ticket: Option<Ticket>,
     ) -> Result<Page> {
-        let page = self.of_named.turns.take(which, take, fit, token).await?;
+        let page = self.of_named.turns.take(which, take, fit, token, ticket).await?;
         if page.entries.is_empty() && page.left == 0 {
             self.confirm_idle().await?;
+        } else if page.entries.is_empty()
+            && ticket.is_none()
+            && !self.of_named.lines.with(which, |line| line.is_empty())
+        {
+            tokio::time::sleep(SHARES_DELAY).await;
         }
         Ok(page)
     }
@@ -99,14 +108,20 @@ impl Cursors {
         }
         let change = |change| handle.change(Command::Change(which, change));
 
+        let ticket = call.ticket();
         let outcome = match call {
-            CursorCall::Take { take, token } => {
-                return handle.take(which, take, None, token).await.map(packed);
+            CursorCall::Take { take, token } | CursorCall::TakeInLine { take, token, .. } => {
+                return handle.take(which, take, None, token, ticket).await.map(packed);
             }
-            CursorCall::Pull { pull, token } => {
+            CursorCall::Pull { pull, token } | CursorCall::PullInLine { pull, token, .. } => {
                 handle.note_use(name, Duration::ZERO);
-                return self.pull_here(handle, which, pull, token).await;
+                return self.pull_here(handle, which, pull, token, ticket).await;
             }
+            CursorCall::AwaitTurns { gateway, places } => {
+                handle.note_use(name, WAIT);
+                self.await_turns(handle, which, gateway, places).await?
+            }
+            CursorCall::Leave { gateway, numbers } => handle.leave_line(which, gateway, &numbers),
             CursorCall::Settle(receipts) => {
                 handle.note_use(name, Duration::ZERO);
                 handle.acknowledge(which, receipts).await.map(|()| Outcome::Changed(0))?

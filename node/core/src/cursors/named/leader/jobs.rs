@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Result;
 use crate::cursors::{ByteLimit, Page, TakeRequest};
-use crate::peer::streams::CallError;
+use crate::peer::streams::{CallError, Ticket};
 
 const WAITING_MAX: usize = 4_096;
 /// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
@@ -20,6 +20,11 @@ pub(super) struct Waiting {
     pub(super) take: TakeRequest,
     pub(super) fit: Option<ByteLimit>,
     pub(super) token: u64,
+    pub(super) ticket: Option<Ticket>,
+    /// The most messages that the take gets.
+    pub(super) share: usize,
+    /// The take wants more than its share, but the other messages are dealt to other consumers.
+    pub(super) is_rationed: bool,
     pub(super) responder: Responder<Page>,
 }
 
@@ -49,8 +54,11 @@ impl Turns {
         take: TakeRequest,
         fit: Option<ByteLimit>,
         token: u64,
+        ticket: Option<Ticket>,
     ) -> Result<Page> {
-        self.ask(|responder| Job::Take(which, Waiting { take, fit, token, responder })).await
+        let share = take.count.max(1);
+        let waiting = |responder| Waiting { take, fit, token, ticket, share, is_rationed: false, responder };
+        self.ask(|responder| Job::Take(which, waiting(responder))).await
     }
 
     /// Sets rules by name. The command holds all rules, so only the loop can make it without undoing another one.

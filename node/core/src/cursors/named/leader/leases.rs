@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::Result;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Delivery, Handle, Leased, PullError, StreamEntry, digest};
-use crate::peer::streams::{CallError, Outcome, Packed, Pull};
+use crate::peer::streams::{CallError, Outcome, Packed, Pull, Ticket};
 
 /// How long one call filters. The gateway's next attempt goes on.
 const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -196,6 +196,7 @@ impl Cursors {
         which: CursorRef,
         pull: Pull,
         token: u64,
+        ticket: Option<Ticket>,
     ) -> Result<(Outcome, Vec<Bytes>)> {
         let Pull { take, fit, note } = pull;
         let now_ms = self.clock().wall_ms();
@@ -226,7 +227,7 @@ impl Cursors {
             Err(CallError::Refused(StreamRefusal::LogFull | StreamRefusal::CursorFull)) => i64::MAX,
             end => end?,
         };
-        let mut page = handle.take(which, take, Some(fit), token).await?;
+        let mut page = handle.take(which, take, Some(fit), token, ticket).await?;
         let leased = handle.named(which, |cursor, machine| {
             let delivery = |entry: &StreamEntry| {
                 let offset = entry.position.offset;

@@ -52,7 +52,7 @@ impl Planned {
 impl Waiting {
     /// How many of the first entries the take gets. An entry without one of the exact `sizes` is estimated.
     fn share_of(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
-        let count = self.take.count.max(1).min(entries.len());
+        let count = self.share.min(entries.len());
         let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
 
         let names = overhead.saturating_sub(ByteLimit::DELIVERY_BYTES);
@@ -64,6 +64,12 @@ impl Waiting {
             taken <= bytes
         });
         fitting.count().max(if is_strict { 0 } else { count.min(1) })
+    }
+
+    /// Whether the take should be repeated at once; `None` if the line has no say in that. A consumer that will not
+    /// wait asks until the others have taken their shares, since one of them may be gone.
+    fn goes_on(&self, taken: usize) -> Option<bool> {
+        (self.is_rationed && taken == self.share).then_some(taken == 0 && self.ticket.is_none())
     }
 }
 
@@ -133,11 +139,14 @@ impl Cursors {
         handle: &Handle,
         windows: &mut Windows,
         which: CursorRef,
-        takes: Vec<Waiting>,
+        mut takes: Vec<Waiting>,
     ) -> Result<Vec<Planned>> {
         let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
         let seen = handle.machine(seen)?;
         self.read_ahead(handle, windows, which, count).await?;
+        self.share_out(handle, windows, which, &mut takes)?;
+        // One message beyond the shares shows whether more are left.
+        let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
         let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count).await?;
         // Compaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
@@ -164,6 +173,7 @@ impl Cursors {
         for waiting in takes {
             let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left, &sizes)).collect();
             if entries.is_empty()
+                && waiting.share > 0
                 && !left.is_empty()
                 && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
             {
@@ -176,7 +186,8 @@ impl Cursors {
                 entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
 
             let skipped = Ranges::of(std::mem::take(&mut skipped));
-            let one = Planned { which, waiting, entries, skipped, seen, has_more: has_more || !left.is_empty() };
+            let has_more = waiting.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
+            let one = Planned { which, waiting, entries, skipped, seen, has_more };
             if is_idle {
                 let page = one.page(Vec::new());
                 handle.see(which, one.waiting.take.consumer, self.clock().wall_ms());

@@ -1,0 +1,120 @@
+//! Connects a cursor's line with the cursor: gives each take its share, and tells gateways of their places' turns.
+//! Invariant: a share only bounds a take. No message depends on the line, so the next leader begins without it.
+use std::time::Duration;
+
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, CursorRef};
+use tokio::time::{Instant, sleep_until};
+
+use super::jobs::Waiting;
+use super::leases::until_due;
+use super::line::{Demand, Supply};
+use super::ordered::{self, Windows};
+use super::{Result, WAIT};
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{Cursors, Handle};
+use crate::peer::streams::{CallError, Outcome, Ticket};
+
+/// The most messages that a deal counts one by one.
+const COUNTED_MAX: usize = 16 * PAGE_MAX;
+
+impl Cursors {
+    /// Lowers the share of each take to what the cursor's line leaves for it.
+    pub(super) fn share_out(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        takes: &mut [Waiting],
+    ) -> Result<()> {
+        let lines = &handle.of_named.lines;
+        let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
+        let of_line = lines.with(which, |line| line.wanted());
+        let wanted = demands.iter().map(|demand| demand.count).fold(of_line, usize::saturating_add).min(COUNTED_MAX);
+
+        let now_ms = self.clock().wall_ms();
+        let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
+        let supply = handle.named(which, |cursor, machine| {
+            // Messages that the filter has yet to see would move the line for nothing.
+            let end = if cursor.filter().is_empty() { i64::MAX } else { filtered };
+            let unread = match windows.of(which) {
+                Some(window) => ordered::free(window, cursor, machine, wanted).partition_point(|offset| *offset < end),
+                None => cursor.unread_before(end, machine.stream(), machine.extent()) as usize,
+            };
+            let due = cursor.due(now_ms, machine.extent()).take(wanted).count();
+            Supply { count: due + unread.min(cursor.credit()), applied: machine.applied().0 }
+        })?;
+
+        let (shares, has_places) =
+            lines.with(which, |line| (line.deal(&demands, supply, Instant::now()), !line.is_empty()));
+        if has_places {
+            lines.changes.send_replace(());
+        }
+        // Without a supply the plan still looks, since the filter may be unable to go on.
+        if supply.count > 0 {
+            for (take, share) in takes.iter_mut().zip(shares) {
+                take.is_rationed = share < take.share.min(supply.count);
+                take.share = share;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn await_turns(
+        &self,
+        handle: &Handle,
+        which: CursorRef,
+        gateway: u64,
+        places: Vec<(Ticket, usize)>,
+    ) -> Result<Outcome> {
+        let lines = &handle.of_named.lines;
+        let mut news = handle.local.news();
+        let mut changes = lines.changes.subscribe();
+        let until = Instant::now() + WAIT;
+        if !lines.with(which, |line| line.renew(gateway, &places, Instant::now())) {
+            return Ok(Outcome::Turns(Vec::new()));
+        }
+
+        while handle.is_open() {
+            let now = Instant::now();
+            let now_ms = self.clock().wall_ms();
+            let (due, unread_at) = handle
+                .named(which, |cursor, machine| (until_due(cursor, machine, now_ms), unread_at(cursor, machine)))?;
+            let (turns, lapse) = lines.with(which, |line| {
+                line.lapse(now);
+                let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| line.is_behind(at, now));
+                if has_news && line.call_first(now) {
+                    lines.changes.send_replace(());
+                }
+                (line.tell(gateway), line.next_lapse())
+            });
+            if !turns.is_empty() || now >= until {
+                return Ok(Outcome::Turns(turns));
+            }
+
+            let next_due = due.filter(|pause| !pause.is_zero()).map(|pause| now + pause.min(WAIT));
+            let wake = next_due.into_iter().chain(lapse).fold(until, Instant::min);
+            tokio::select! {
+                biased;
+                changed = news.changed() => changed.map_err(|_| CallError::Retry)?,
+                _ = changes.changed() => {}
+                () = sleep_until(wake) => {}
+            }
+        }
+        Err(CallError::Retry)
+    }
+}
+
+impl Handle {
+    pub(super) fn leave_line(&self, which: CursorRef, gateway: u64, numbers: &[u64]) -> Outcome {
+        self.of_named.lines.with(which, |line| line.leave(gateway, numbers));
+        self.of_named.lines.changes.send_replace(());
+        Outcome::Changed(0)
+    }
+}
+
+/// The log's applied index, if the cursor has unread messages and may hand out more.
+fn unread_at(cursor: &Cursor, machine: &PartitionMachine) -> Option<u64> {
+    let has_unread = cursor.credit() > 0 && cursor.unread(machine.extent()).next().is_some();
+    has_unread.then_some(machine.applied().0)
+}
