@@ -15,6 +15,7 @@ use wire::nats::{Headers, Message, error_line};
 use super::Shared;
 use super::consumer::Consumer;
 use super::login::Options;
+use super::order::SendOrder;
 use super::stream::StreamConfig;
 
 /// The requests and takes of one client that run at a time, since each may hold a page.
@@ -31,6 +32,7 @@ pub struct Client {
     pub options: Options,
     pub output: Arc<WriteBuffer>,
     pub turns: Semaphore,
+    pub order: SendOrder,
     /// The places for its pulls and pushes.
     pub flows: Arc<Semaphore>,
     /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
@@ -49,6 +51,7 @@ impl Client {
             session,
             options,
             turns: Semaphore::new(TURNS_MAX),
+            order: SendOrder::default(),
             flows: Arc::new(Semaphore::new(FLOWS_MAX)),
             consumers: Mutex::default(),
             streams: Mutex::default(),

@@ -166,8 +166,12 @@ impl Flow<'_> {
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit(consumer)?;
         let mut handover = client.cursors().handover();
+        let mut in_order = client.order.begin(self.cursor.stream.group(), &self.cursor.name);
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
         let taken = page.entries.len();
+        if let Some((first, last)) = leased.deliveries.first().zip(leased.deliveries.last()) {
+            in_order.wait(first.sequence..=last.sequence).await;
+        }
 
         let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
@@ -187,7 +191,7 @@ impl Flow<'_> {
         if round.messages == taken {
             handover.note_all_sent();
         }
-        drop((handover, turn, budget));
+        drop((handover, in_order, turn, budget));
 
         if consumer.yields_name {
             // A durable consumer may have replaced this one while the client was behind.

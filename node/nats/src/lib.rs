@@ -34,6 +34,7 @@ mod input;
 mod json;
 mod login;
 mod ping;
+mod order;
 mod publish;
 mod pull;
 mod push;
