@@ -141,10 +141,10 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         };
         let mut waits = FuturesUnordered::new();
         let mut news = Vec::new();
-        for (key, found) in keys.iter().zip(all) {
+        for (index, found) in all {
             match found {
                 Found::Nothing(wait) => waits.push(wait),
-                found => news.push((*key, found)),
+                found => news.push((keys[index], found)),
             }
         }
         if !news.is_empty() {
@@ -236,23 +236,30 @@ impl<'a> Reader<'a> {
         self.is_first && self.until.is_some() && self.client.shared.is_majority_down(stream.group())
     }
 
-    /// What the first keys have, in their order. Once a reply is large enough, further keys wait for the next command.
-    async fn look_at_all(self, sources: &mut [Source<'a>]) -> Result<Vec<Found<'a>>> {
-        let mut all = Vec::new();
+    /// What the keys have, by their index. Once a reply is large enough, further keys wait for the next command. So the
+    /// look begins at a random key, or the last ones would starve.
+    async fn look_at_all(self, sources: &mut [Source<'a>]) -> Result<BTreeMap<usize, Found<'a>>> {
+        let count = sources.len();
+        let first = if count > AT_ONCE { rand::random_range(0..count) } else { 0 };
+        let (before, from_first) = sources.split_at_mut(first);
+        let mut rotated: Vec<&mut Source<'a>> = from_first.iter_mut().chain(before).collect();
+
+        let mut all = BTreeMap::new();
         let mut bytes = 0;
         let mut refused = None;
-        for some in sources.chunks_mut(AT_ONCE) {
+        for some in rotated.chunks_mut(AT_ONCE) {
             let looks: Vec<_> = some.iter_mut().map(|source| self.look(source).boxed()).collect();
             for found in join_all(looks).await {
-                all.push(match found {
+                let found = match found {
                     Ok(found) => found,
                     Err(failure @ (Failure::Refused(_) | Failure::Denied(_))) if self.options.member.is_some() => {
                         refused.get_or_insert(failure);
                         Found::Nothing(ready(()).boxed())
                     }
                     Err(failure) => return Err(failure),
-                });
-                bytes += all.last().map_or(0, Found::bytes);
+                };
+                bytes += found.bytes();
+                all.insert((first + all.len()) % count, found);
             }
             if bytes >= GATHERED_BYTES_MAX || self.client.output.keep(bytes).is_err() {
                 break;
