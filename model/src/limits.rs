@@ -154,6 +154,8 @@ pub const CURSOR_NAME_BYTES_MAX: usize = 1_024;
 /// Bytes of one named cursor, about 200,000 pending messages, and of all that a log has.
 pub const NAMED_CURSOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Pending messages that share a row. An acknowledgement of one rewrites the row, at about five bytes a message.
+pub const OWNED_RUN_MAX: usize = 128;
 /// Bytes that takes leave free, so that a new consumer can claim a full cursor's messages, and dead letters can leave.
 pub const CURSOR_BYTES_SPARE: usize = 256 * 1024;
 /// Bytes of a stream's runs of ids, removed offsets and deduplication keys: about a million ids that writers choose.
@@ -245,6 +247,7 @@ const _: () = assert!(
 const _: () =
     assert!(STREAM_BYTES_SIZED + (RECENT_KEYS_MAX + KEYS_EXPECTED_MAX) * 100 + STREAM_BYTES_SPARE < STREAM_BYTES_MAX);
 const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);
+const _: () = assert!(OWNED_RUN_MAX <= u8::MAX as usize);
 const _: () = assert!(DEAD_TARGETS_MAX <= TARGETS_MAX);
 const _: () = assert!(KEY_WINDOW_MIN < KEY_READ_MAX && KEY_READ_MAX < KEY_WINDOW_MAX);
 const _: () = assert!(SEGMENT_BYTES_MIN < SEGMENT_BYTES_MAX);

@@ -18,7 +18,9 @@ mod key;
 mod leases;
 mod leasing;
 mod load;
+mod owned_run;
 mod owners;
+mod ranged;
 mod record_sizes;
 mod records;
 mod retention;
@@ -36,8 +38,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use command::{
-    Batch, Change, Claim, Claimed, Command, Count, CursorRef, Outline, Reply, Start, StreamRefusal, Take, Terms,
-    Unsent, When,
+    Batch, Change, Claim, Claimed, Command, Count, CursorRef, IdRange, Outline, PositionRange, RangedTake, Reply,
+    Start, StreamRefusal, Take, Terms, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -49,7 +51,8 @@ pub use index::Indexed;
 pub(crate) use interest::Audience;
 pub use key::{Key, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
-pub use owners::{Consumer, Owner};
+pub use owned_run::{OwnedRun, Owner, RunMember};
+pub use owners::Consumer;
 pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;

@@ -46,6 +46,7 @@ impl Change {
             Self::Letters(command) => command.level().max(V4),
             Self::Settle(receipts) => highest(receipts.iter().map(|receipt| receipt.verdict.level())).max(V4),
             Self::GiveBack(Named(Unsent { token: _, from: _ })) => V5,
+            Self::TakeRanges(_) | Self::AcceptIds(_) | Self::AcceptOffsets(_) => V5,
         }
     }
 }

@@ -67,7 +67,7 @@ impl Cursor {
 
     fn fate(&self, message: Position, claimant: u64, terms: Terms, around: Around<'_>) -> Fate {
         let is_there = around.stream.has(message.offset, around.extent);
-        let Some(owner) = self.owners.by_id.get(&message.id) else {
+        let Some(owner) = self.owners.get(message.id) else {
             return if terms.force && is_there { Fate::Claimed(1) } else { Fate::Stays };
         };
         if owner.offset != message.offset || (terms.own_only && owner.consumer != claimant) {
@@ -80,7 +80,7 @@ impl Cursor {
         let idle_ms = owner.idle_ms(around.at.leader_ts);
         match terms.count {
             _ if idle_ms < terms.min_idle_ms => Fate::Stays,
-            Count::Add if self.is_spent(owner) => Fate::Dead,
+            Count::Add if self.is_spent(&owner) => Fate::Dead,
             _ => Fate::Claimed(owner.deliveries),
         }
     }

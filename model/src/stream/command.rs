@@ -98,6 +98,11 @@ pub enum Change {
     Skip(Ranges),
     /// Takes back deliveries that were never sent.
     GiveBack(Named<Unsent>),
+    TakeRanges(RangedTake),
+    /// As `Accept`.
+    AcceptIds(Vec<IdRange>),
+    /// As `Settle` with a receipt that accepts each of these offsets.
+    AcceptOffsets(Ranges),
 }
 
 /// Hands unread and due messages to a consumer, which owns them until they are acknowledged.
@@ -109,6 +114,29 @@ pub struct Take {
     /// Offsets that have no record, or whose record is passed over.
     pub skipped: Ranges,
     pub messages: Vec<Position>,
+}
+
+/// A [`Take`] whose unread messages are kept in runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangedTake {
+    pub consumer: String,
+    pub token: u64,
+    pub skipped: Ranges,
+    pub messages: Vec<PositionRange>,
+}
+
+/// A message, and so many more whose offsets and ids count up from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionRange {
+    pub first: Position,
+    pub more: u8,
+}
+
+/// An id, and so many more that count up from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    pub first: Id,
+    pub more: u64,
 }
 
 /// Gives owned messages to a consumer.

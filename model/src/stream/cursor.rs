@@ -111,10 +111,13 @@ impl Cursor {
                 1
             }
             Change::RemoveConsumer(name) => self.owners.remove_consumer(&name),
-            Change::Take(take) => return self.take(take, around).map(Reply::Claimed),
+            Change::Take(take) => return self.take(take, false, around).map(Reply::Claimed),
+            Change::TakeRanges(take) => return self.take(take.into_take(), true, around).map(Reply::Claimed),
             Change::Claim(claim) => return self.claim(claim, around).map(Reply::Claimed),
             Change::Accept(ids) => ids.into_iter().map(|id| self.accept(id)).sum(),
             Change::Settle(receipts) => return self.take_receipts(receipts, around).map(Reply::Claimed),
+            Change::AcceptIds(ranges) => ranges.into_iter().map(|range| self.accept_ids(range)).sum(),
+            Change::AcceptOffsets(ranges) => return self.accept_offsets(&ranges, around).map(Reply::Claimed),
             Change::Skip(ranges) => {
                 self.has_room(limits::CURSOR_BYTES_SPARE, around)?;
                 self.settle(Verdict::Accept, ranges, around)?
@@ -201,7 +204,8 @@ impl Cursor {
         self.has_room(CONSUMER_BYTES + 2 * consumer.len() + spare, around)
     }
 
-    fn take(&mut self, take: Take, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
+    /// Without `in_runs` each message gets a row of its own, as storage level 4 has it.
+    fn take(&mut self, take: Take, in_runs: bool, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
         let Take { consumer, token, skipped, messages: mut planned } = take;
         let mut messages = self.owners.with_token(token);
         if !messages.is_empty() {
@@ -232,9 +236,17 @@ impl Cursor {
         self.settle(Verdict::Accept, Ranges::of(messages.iter().map(|one| (one.offset, one.offset + 1))), around)?;
 
         let consumer = self.owners.see(&consumer, now, !messages.is_empty());
-        for Position { offset, id } in messages.iter().copied() {
+        let mut place = 0;
+        while let Some(Position { offset, id }) = messages.get(place).copied() {
             let deliveries = self.repeatable(offset, now).unwrap_or(0) + 1;
-            self.deliver(id, Owner { offset, consumer, token, delivered_ms: now, deliveries });
+            let owner = Owner { offset, consumer, token, delivered_ms: now, deliveries };
+            if in_runs && let Some(run) = self.owners.new_run(id, owner, &messages[place + 1..]) {
+                place += run.len();
+                self.deliver_run(run);
+            } else {
+                place += 1;
+                self.deliver(id, owner);
+            }
         }
         if let Some(last) = messages.last() {
             self.advance(*last, around);
@@ -245,8 +257,7 @@ impl Cursor {
     /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.
     fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, StreamRefusal> {
         for (from, to) in skipped.within(around.extent.next).unwrap_or_default() {
-            let leased: Vec<Id> = self.owners.leases.range(from..to).map(|(_, (id, _))| *id).collect();
-            leased.into_iter().for_each(|id| _ = self.owners.remove(id));
+            self.owners.remove_leased(from, to);
         }
         self.settle(Verdict::Accept, skipped, around)
     }

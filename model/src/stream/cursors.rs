@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::cursor::{Around, Identity};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
-    Change, Command, Cursor, CursorRef, Extent, Leases, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState,
-    Take,
+    Change, Command, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row, Start, StreamRefusal,
+    StreamState, Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{AckSetRefusal, Ranges};
@@ -255,6 +255,7 @@ impl StreamState {
 fn growth(command: &Command) -> Option<usize> {
     match command {
         Command::Change(_, Change::Take(take)) => Some(take.messages.len() * (OWNER_BYTES + LEASE_BYTES)),
+        Command::Change(_, Change::TakeRanges(take)) => Some(take.count() * (OWNER_BYTES + LEASE_BYTES)),
         Command::Change(_, Change::Claim(claim)) => Some(claim.messages.len() * limits::CURSOR_MESSAGE_BYTES),
         Command::Change(_, Change::Settle(receipts)) => Some(receipts.len() * limits::CURSOR_MESSAGE_BYTES),
         Command::Change(_, Change::AddConsumer(_) | Change::Configure(_) | Change::Skip(_)) | Command::Open { .. } => {
@@ -267,7 +268,9 @@ fn growth(command: &Command) -> Option<usize> {
 /// The offsets that a cursor may stop needing by a change, without acknowledging them.
 fn passed_by(change: &Change, extent: Extent) -> Vec<(i64, i64)> {
     match change {
-        Change::Take(Take { skipped, .. }) | Change::Skip(skipped) => skipped.within(extent.next).unwrap_or_default(),
+        Change::Take(Take { skipped, .. }) | Change::TakeRanges(RangedTake { skipped, .. }) | Change::Skip(skipped) => {
+            skipped.within(extent.next).unwrap_or_default()
+        }
         Change::Close | Change::Seek(_) | Change::RemoveConsumer(_) => vec![(extent.start, extent.next)],
         _ => Vec::new(),
     }

@@ -35,6 +35,7 @@ pub enum Part {
     Identity,
     Progress,
     Consumer(u64),
+    /// The run of pending messages whose base has this id.
     Owner(Id),
     /// A chunk of dead offsets.
     Died(i64),

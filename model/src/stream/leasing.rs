@@ -3,7 +3,7 @@
 
 use super::cursor::Around;
 use super::{
-    Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, Leases, Owner, Part, Position, Receipt,
+    Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, Leases, OwnedRun, Owner, Part, Position, Receipt,
     RetentionPolicy, StreamRefusal,
 };
 
@@ -18,20 +18,18 @@ impl Cursor {
     }
 
     pub fn lease(&self, offset: i64) -> Option<Lease> {
-        self.owners.leases.get(&offset).map(|(_, lease)| *lease)
+        self.owners.leased(offset).map(|(.., lease)| lease)
     }
 
     /// The owner of a message with a lease.
     pub fn leased(&self, offset: i64) -> Option<(Id, Owner)> {
-        let (id, _) = self.owners.leases.get(&offset)?;
-        Some((*id, *self.owner(*id)?))
+        self.owners.leased(offset).map(|(id, owner, _)| (id, owner))
     }
 
     /// The offsets whose lease is over at `now_ms`, or whose record the log start has passed.
     pub fn due(&self, now_ms: i64, extent: Extent) -> impl Iterator<Item = i64> + '_ {
-        let passed = self.owners.leases.range(..extent.start).map(|(offset, _)| *offset);
-        let over = self.owners.by_due.range(..=(now_ms, i64::MAX)).map(|(_, offset)| *offset);
-        passed.chain(over.filter(move |offset| *offset >= extent.start))
+        let passed = self.owners.leased_from(0).take_while(move |offset| *offset < extent.start);
+        passed.chain(self.owners.over(now_ms).filter(move |offset| *offset >= extent.start))
     }
 
     /// When the first and the last lease end.
@@ -41,7 +39,19 @@ impl Cursor {
 
     /// How many unread messages may be handed out.
     pub fn credit(&self) -> usize {
-        self.leases().map_or(usize::MAX, |leases| (leases.pending_max as usize).saturating_sub(self.owners.by_id.len()))
+        self.credit_after(&[])
+    }
+
+    /// The credit once receipts have accepted these offsets, which ascend.
+    pub fn credit_after(&self, accepted: &[i64]) -> usize {
+        let Some(leases) = self.leases() else { return usize::MAX };
+        let freed = match accepted.last() {
+            Some(last) if leases.is_cumulative => {
+                self.owners.leased_from(0).take_while(|offset| offset <= last).count()
+            }
+            _ => accepted.iter().filter(|offset| self.lease(**offset).is_some()).count(),
+        };
+        (leases.pending_max as usize).saturating_sub(self.owners.count.saturating_sub(freed))
     }
 
     pub fn is_spent(&self, owner: &Owner) -> bool {
@@ -56,34 +66,52 @@ impl Cursor {
 
     /// The deliveries so far of a message that may be delivered again.
     pub(super) fn repeatable(&self, offset: i64, now_ms: i64) -> Option<u64> {
-        let (_, owner) = self.leased(offset)?;
-        (self.lease(offset)?.due_ms <= now_ms && !self.is_spent(&owner)).then_some(owner.deliveries)
+        let (_, owner, lease) = self.owners.leased(offset)?;
+        (lease.due_ms <= now_ms && !self.is_spent(&owner)).then_some(owner.deliveries)
     }
 
     /// Gives a message its owner, and a lease if the cursor has leases.
     pub(super) fn deliver(&mut self, id: Id, owner: Owner) {
         let before = self.lease(owner.offset);
         self.owners.put(id, owner);
-        let Some(due_ms) = self.leases().map(|leases| leases.due_ms(owner.deliveries, owner.delivered_ms)) else {
-            return;
-        };
+        let message = Position { offset: owner.offset, id };
+        if let Some(lease) = self.next_lease(&owner, 1, message) {
+            let first_sequence = before.map_or(lease.sequence, |before| before.first_sequence);
+            self.owners.lease(message, Lease { first_sequence, ..lease });
+        }
+    }
 
-        let sequence = self.delivered.sequence + 1;
-        self.delivered = Delivered { sequence, next: self.delivered.next.max(owner.offset + 1) };
+    /// As [`Self::deliver`], for messages that are not pending.
+    pub(super) fn deliver_run(&mut self, run: OwnedRun) {
+        let lease = self.next_lease(&run.owner, run.len() as u64, run.last());
+        self.owners.put_run(run, lease);
+    }
+
+    /// Numbers `count` deliveries that end with `last`, and returns the first one's lease, if the cursor has leases.
+    fn next_lease(&mut self, owner: &Owner, count: u64, last: Position) -> Option<Lease> {
+        let due_ms = self.leases()?.due_ms(owner.deliveries, owner.delivered_ms);
+        let Delivered { sequence, next } = self.delivered;
+        self.delivered = Delivered { sequence: sequence + count, next: next.max(last.offset + 1) };
         self.owners.touched.insert(Part::Delivered);
-        let first_sequence = before.map_or(sequence, |before| before.first_sequence);
-        self.owners.lease(Position { offset: owner.offset, id }, Lease { due_ms, first_sequence, sequence });
+        Some(Lease { due_ms, first_sequence: sequence + 1, sequence: sequence + 1 })
     }
 
     pub(super) fn accept(&mut self, id: Id) -> u64 {
-        let Some(owner) = self.owners.remove(id) else { return 0 };
-        self.progress.acknowledged += 1;
-        self.accepted.push(owner.offset);
-        1
+        let offset = self.owners.remove(id).map(|owner| owner.offset);
+        self.note_accepted(offset)
+    }
+
+    /// Returns the number of the offsets.
+    pub(super) fn note_accepted(&mut self, offsets: impl IntoIterator<Item = i64>) -> u64 {
+        let before = self.accepted.len();
+        self.accepted.extend(offsets);
+        let count = (self.accepted.len() - before) as u64;
+        self.progress.acknowledged += count;
+        count
     }
 
     /// A message that has died while its consumer worked on it is done all the same, unless its dead letter waits.
-    fn accept_dead(&mut self, offset: i64) {
+    pub(super) fn accept_dead(&mut self, offset: i64) {
         if self.set.exception(offset).dead.is_none() && self.died.remove(offset, offset + 1) > 0 {
             self.accepted.push(offset);
         }
@@ -102,13 +130,13 @@ impl Cursor {
         let mut rejected = Vec::new();
         for Receipt { offset, deliveries, verdict } in receipts {
             if verdict == LeaseVerdict::Accept && self.leases().is_some_and(|leases| leases.is_cumulative) {
-                let earlier: Vec<Id> = self.owners.leases.range(..offset).map(|(_, (id, _))| *id).collect();
-                earlier.into_iter().for_each(|id| _ = self.accept(id));
+                let earlier = self.owners.remove_leased(0, offset);
+                self.note_accepted(earlier);
             }
             if verdict == LeaseVerdict::Accept && around.stream.limits.retention != RetentionPolicy::Limits {
                 self.accept_dead(offset);
             }
-            let Some(((id, owner), lease)) = self.leased(offset).zip(self.lease(offset)) else { continue };
+            let Some((id, owner, lease)) = self.owners.leased(offset) else { continue };
             let message = Position { offset, id };
             let is_there = around.stream.has(offset, around.extent);
             let renewed_ms = self.leases().map_or(now_ms, |leases| leases.due_ms(owner.deliveries, now_ms));

@@ -1,30 +1,21 @@
-//! The consumers of a named cursor, and which of them owns each pending message.
-//! Invariants: every owner is a consumer; the indexes hold exactly the owners.
+//! The consumers of a named cursor, and which of them owns each pending message. The messages are kept in runs.
+//! Invariants: every owner is a consumer; the indexes hold exactly the runs; no run begins within the ids of another,
+//! nor one with a lease within the offsets of another, so a message can only be in the last run that begins before it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Id, Lease, Part, Position};
+use super::{Id, Lease, OwnedRun, Owner, Part, Position};
 use crate::cursor::ackset::OffsetSet;
+use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
 
 /// What an owner counts, its lease, and a consumer besides its name.
 pub(super) const OWNER_BYTES: usize = 80;
 pub(super) const LEASE_BYTES: usize = 64;
 pub(super) const CONSUMER_BYTES: usize = 128;
-
-/// A message that is delivered and not acknowledged. It outlives its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
-    pub offset: i64,
-    /// The consumer's number.
-    pub consumer: u64,
-    /// The token of the take or claim that delivered the message.
-    pub token: u64,
-    pub delivered_ms: i64,
-    pub deliveries: u64,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
@@ -35,16 +26,27 @@ pub struct Consumer {
     pub active_ms: Option<i64>,
 }
 
+/// What one consumer owns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Owned {
+    pub(super) runs: BTreeSet<Id>,
+    pub(super) count: usize,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Owners {
-    pub(super) by_id: BTreeMap<Id, Owner>,
+    /// By the id of their base, which names a run in the indexes too.
+    pub(super) runs: BTreeMap<Id, OwnedRun>,
+    /// The number of pending messages, and of those that have a lease.
+    pub(super) count: usize,
+    leased_count: usize,
     pub(super) consumers: BTreeMap<u64, Consumer>,
     pub(super) numbers: BTreeMap<String, u64>,
     pub(super) offsets: OffsetSet,
-    /// The leases by offset, and their offsets by the time at which they end.
-    pub(super) leases: BTreeMap<i64, (Id, Lease)>,
+    /// The leases of the runs' bases by offset, and those offsets by the time at which the leases end.
+    leases: BTreeMap<i64, (Id, Lease)>,
     pub(super) by_due: BTreeSet<(i64, i64)>,
-    by_consumer: BTreeMap<u64, BTreeSet<Id>>,
+    by_consumer: BTreeMap<u64, Owned>,
     by_token: BTreeSet<(u64, Id)>,
     /// The consumers that own nothing, by the time at which they were last seen and by their number.
     idle: BTreeSet<(i64, u64)>,
@@ -52,16 +54,9 @@ pub(super) struct Owners {
     pub(super) touched: BTreeSet<Part>,
 }
 
-impl Owner {
-    /// The time since the last delivery.
-    pub fn idle_ms(&self, now_ms: i64) -> i64 {
-        now_ms.saturating_sub(self.delivered_ms).max(0)
-    }
-}
-
 impl Owners {
     pub(super) fn bytes(&self) -> usize {
-        let owners = self.by_id.len() * OWNER_BYTES + self.leases.len() * LEASE_BYTES;
+        let owners = self.count * OWNER_BYTES + self.leased_count * LEASE_BYTES;
         owners + self.consumers.len() * CONSUMER_BYTES + self.names_bytes
     }
 
@@ -111,66 +106,248 @@ impl Owners {
         self.touched.insert(Part::Consumer(number));
 
         let owned = self.by_consumer.remove(&number).unwrap_or_default();
-        owned.into_iter().filter_map(|id| self.remove(id)).count() as u64
+        for key in owned.runs {
+            self.remove_members(key, 0..self.runs.get(&key).map_or(0, OwnedRun::len));
+        }
+        owned.count as u64
     }
 
     /// Replaces an earlier owner of the message.
     pub(super) fn put(&mut self, id: Id, owner: Owner) {
         self.remove(id);
-        self.by_id.insert(id, owner);
-        self.offsets.insert(owner.offset, owner.offset.saturating_add(1));
-        let owned = self.by_consumer.entry(owner.consumer).or_default();
-        owned.insert(id);
-        if owned.len() == 1 {
-            self.update_idle(owner.consumer);
+        self.isolate(Position { offset: owner.offset, id });
+        self.put_run(OwnedRun::single(id, owner), None);
+    }
+
+    /// The run of the message that `owner` is for and of as many `later` ones as fit before the next run. `None` if the
+    /// message lies within a run, as one that is pending does.
+    pub(super) fn new_run(&self, id: Id, owner: Owner, later: &[Position]) -> Option<OwnedRun> {
+        let base = Position { offset: owner.offset, id };
+        if self.runs_before(base).any(|run| run.spans(base)) {
+            return None;
         }
-        self.by_token.insert((owner.token, id));
-        self.touched.insert(Part::Owner(id));
+
+        let next_id = self.runs.range(id..).next().map_or(Id::MAX, |(id, _)| *id);
+        let next_offset = self.leases.range(base.offset..).next().map_or(i64::MAX, |(offset, _)| *offset);
+        let mut run = OwnedRun::single(id, owner);
+        run.extend(later.iter().copied().take_while(|message| message.id < next_id && message.offset < next_offset));
+        Some(run)
+    }
+
+    /// Adds a run that overlaps no other.
+    pub(super) fn put_run(&mut self, run: OwnedRun, lease: Option<Lease>) {
+        let offsets: Vec<i64> = run.messages().map(|message| message.offset).collect();
+        for (from, to) in adjoining(&offsets) {
+            self.offsets.insert(from, to);
+        }
+        self.link(run, lease);
+    }
+
+    /// Restores a run, in the order of the ids.
+    pub(super) fn restore(&mut self, run: OwnedRun, lease: Option<Lease>) -> Result<(), InvariantId> {
+        if !run.is_sound() || self.runs.last_key_value().is_some_and(|(_, before)| before.last().id >= run.id) {
+            return Err(InvariantId::CursorIndexes);
+        }
+        self.put_run(run, lease);
+        Ok(())
     }
 
     /// Gives an owned message a lease, or another one.
     pub(super) fn lease(&mut self, message: Position, lease: Lease) {
-        self.end_lease(message.offset);
-        self.leases.insert(message.offset, (message.id, lease));
-        self.by_due.insert((lease.due_ms, message.offset));
-        self.touched.insert(Part::Owner(message.id));
+        self.isolate(message);
+        self.begin_lease(message, lease);
+    }
+
+    /// Splits the runs around a message, so that the message can change alone.
+    fn isolate(&mut self, message: Position) {
+        let is_in_the_way = |run: &&OwnedRun| !run.is_single() && run.spans(message);
+        let keys: BTreeSet<Id> = self.runs_before(message).filter(is_in_the_way).map(|run| run.id).collect();
+        for key in keys {
+            let lease = self.runs.get(&key).and_then(|run| self.lease_of(run));
+            let Some(run) = self.unlink(key) else { continue };
+            for (base, piece) in run.split(message) {
+                self.link(piece, lease.map(|lease| base.lease(lease)));
+            }
+        }
+    }
+
+    fn link(&mut self, run: OwnedRun, lease: Option<Lease>) {
+        let base = run.base();
+        let Owner { consumer, token, .. } = run.owner;
+        self.count += run.len();
+        let owned = self.by_consumer.entry(consumer).or_default();
+        owned.count += run.len();
+        owned.runs.insert(base.id);
+        if owned.runs.len() == 1 {
+            self.update_idle(consumer);
+        }
+
+        self.by_token.insert((token, base.id));
+        self.touched.insert(Part::Owner(base.id));
+        self.runs.insert(base.id, run);
+        if let Some(lease) = lease {
+            self.begin_lease(base, lease);
+        }
+    }
+
+    fn unlink(&mut self, key: Id) -> Option<OwnedRun> {
+        let Owner { offset, consumer, token, .. } = self.runs.get(&key)?.owner;
+        self.end_lease(offset);
+        let run = self.runs.remove(&key)?;
+        self.count -= run.len();
+        self.by_token.remove(&(token, key));
+        if let Some(owned) = self.by_consumer.get_mut(&consumer) {
+            owned.count -= run.len();
+            owned.runs.remove(&key);
+            if owned.runs.is_empty() {
+                self.by_consumer.remove(&consumer);
+                self.update_idle(consumer);
+            }
+        }
+        self.touched.insert(Part::Owner(key));
+        Some(run)
+    }
+
+    fn begin_lease(&mut self, base: Position, lease: Lease) {
+        self.end_lease(base.offset);
+        self.leased_count += self.runs.get(&base.id).map_or(0, OwnedRun::len);
+        self.leases.insert(base.offset, (base.id, lease));
+        self.by_due.insert((lease.due_ms, base.offset));
+        self.touched.insert(Part::Owner(base.id));
     }
 
     fn end_lease(&mut self, offset: i64) {
-        if let Some((_, lease)) = self.leases.remove(&offset) {
+        if let Some((key, lease)) = self.leases.remove(&offset) {
+            self.leased_count -= self.runs.get(&key).map_or(0, OwnedRun::len);
             self.by_due.remove(&(lease.due_ms, offset));
         }
     }
 
     pub(super) fn remove(&mut self, id: Id) -> Option<Owner> {
-        let owner = self.by_id.remove(&id)?;
-        self.end_lease(owner.offset);
-        self.offsets.remove(owner.offset, owner.offset.saturating_add(1));
-        self.by_token.remove(&(owner.token, id));
-        if let Some(owned) = self.by_consumer.get_mut(&owner.consumer) {
-            owned.remove(&id);
-            if owned.is_empty() {
-                self.by_consumer.remove(&owner.consumer);
-                self.update_idle(owner.consumer);
-            }
-        }
-        self.touched.insert(Part::Owner(id));
+        let owner = self.get(id)?;
+        let run = self.run_before(id)?;
+        let place = run.count_before(|message| message.id < id);
+        self.remove_members(run.id, place..place + 1);
         Some(owner)
     }
 
-    pub(super) fn of_consumer(&self, number: u64) -> Option<&BTreeSet<Id>> {
+    /// Removes the messages with the ids `first..=last`, and returns their offsets.
+    pub(super) fn remove_ids(&mut self, first: Id, last: Id) -> Vec<i64> {
+        let runs = self.runs.range(self.key_before(first)..=last).map(|(key, run)| {
+            (*key, run.count_before(|message| message.id < first)..run.count_before(|message| message.id <= last))
+        });
+        let runs: Vec<(Id, Range<usize>)> = runs.collect();
+        runs.into_iter().flat_map(|(key, within)| self.remove_members(key, within)).collect()
+    }
+
+    /// Removes the messages of `from..to` that have a lease, and returns their offsets.
+    pub(super) fn remove_leased(&mut self, from: i64, to: i64) -> Vec<i64> {
+        let runs = self.leased_runs(from).take_while(|run| run.owner.offset < to).map(|run| {
+            (run.id, run.count_before(|message| message.offset < from)..run.count_before(|message| message.offset < to))
+        });
+        let runs: Vec<(Id, Range<usize>)> = runs.collect();
+        runs.into_iter().flat_map(|(key, within)| self.remove_members(key, within)).collect()
+    }
+
+    /// Returns the offsets of the removed members.
+    fn remove_members(&mut self, key: Id, within: Range<usize>) -> Vec<i64> {
+        let Some(run) = self.runs.get_mut(&key).filter(|_| !within.is_empty()) else { return Vec::new() };
+        let offsets: Vec<i64> = run.positions(within.clone()).map(|message| message.offset).collect();
+        for (from, to) in adjoining(&offsets) {
+            self.offsets.remove(from, to);
+        }
+        if offsets.len() == run.len() {
+            self.unlink(key);
+            return offsets;
+        }
+
+        run.remove(within);
+        self.count -= offsets.len();
+        if self.leases.get(&run.owner.offset).is_some_and(|(leased, _)| *leased == key) {
+            self.leased_count -= offsets.len();
+        }
+        if let Some(owned) = self.by_consumer.get_mut(&run.owner.consumer) {
+            owned.count -= offsets.len();
+        }
+        self.touched.insert(Part::Owner(key));
+        offsets
+    }
+
+    fn run_before(&self, id: Id) -> Option<&OwnedRun> {
+        self.runs.range(..=id).next_back().map(|(_, run)| run)
+    }
+
+    /// No run before this key has a message from `id` on.
+    pub(super) fn key_before(&self, id: Id) -> Id {
+        self.run_before(id).map_or(id, |run| run.id)
+    }
+
+    fn leased_before(&self, offset: i64) -> Option<(&OwnedRun, Lease)> {
+        let (_, (key, lease)) = self.leases.range(..=offset).next_back()?;
+        Some((self.runs.get(key)?, *lease))
+    }
+
+    /// The only runs that may span the message: by its id, and by its offset.
+    fn runs_before(&self, message: Position) -> impl Iterator<Item = &OwnedRun> {
+        self.run_before(message.id).into_iter().chain(self.leased_before(message.offset).map(|(run, _)| run))
+    }
+
+    /// The runs with a lease by offset, from the one on that may hold `from`.
+    fn leased_runs(&self, from: i64) -> impl Iterator<Item = &OwnedRun> {
+        let first = self.leased_before(from).map_or(from, |(run, _)| run.owner.offset);
+        self.leases.range(first..).filter_map(|(_, (key, _))| self.runs.get(key))
+    }
+
+    pub(super) fn get(&self, id: Id) -> Option<Owner> {
+        let run = self.run_before(id)?;
+        let (found, owner) = run.owner_of(*run.members.get(run.count_before(|message| message.id < id))?);
+        (found == id).then_some(owner)
+    }
+
+    /// The message at this offset, if it has a lease.
+    pub(super) fn leased(&self, offset: i64) -> Option<(Id, Owner, Lease)> {
+        let (run, lease) = self.leased_before(offset).filter(|(run, _)| offset <= run.last().offset)?;
+        let member = *run.members.get(run.count_before(|message| message.offset < offset))?;
+        let (id, owner) = run.owner_of(member);
+        (owner.offset == offset).then(|| (id, owner, member.lease(lease)))
+    }
+
+    /// The lease of the run's base.
+    pub(super) fn lease_of(&self, run: &OwnedRun) -> Option<Lease> {
+        self.leases.get(&run.owner.offset).map(|(_, lease)| *lease)
+    }
+
+    /// The offsets from `from` on that have a lease, ascending.
+    pub(super) fn leased_from(&self, from: i64) -> impl Iterator<Item = i64> + '_ {
+        let messages = self.leased_runs(from).flat_map(OwnedRun::messages);
+        messages.map(|message| message.offset).skip_while(move |offset| *offset < from)
+    }
+
+    /// The offsets whose lease is over at `now_ms`, in the order in which the leases end.
+    pub(super) fn over(&self, now_ms: i64) -> impl Iterator<Item = i64> + '_ {
+        let runs = self.by_due.range(..=(now_ms, i64::MAX)).filter_map(|(_, offset)| self.leased_before(*offset));
+        runs.flat_map(|(run, _)| run.messages()).map(|message| message.offset)
+    }
+
+    pub(super) fn of_consumer(&self, number: u64) -> Option<&Owned> {
         self.by_consumer.get(&number)
     }
 
     /// The messages that the take or claim with this token has delivered, and that nobody has claimed since.
     pub(super) fn with_token(&self, token: u64) -> Vec<Position> {
-        let ids = self.by_token.range((token, Id::ZERO)..=(token, Id::MAX));
-        let ids = ids.filter(|_| !planted::is(Bug::TokenIgnored));
-        ids.map(|(_, id)| Position { offset: self.by_id[id].offset, id: *id }).collect()
+        let keys = self.by_token.range((token, Id::ZERO)..=(token, Id::MAX));
+        let keys = keys.filter(|_| !planted::is(Bug::TokenIgnored));
+        keys.filter_map(|(_, key)| self.runs.get(key)).flat_map(OwnedRun::messages).collect()
     }
 
     pub(super) fn is_sound(&self) -> bool {
         self.numbers.len() == self.consumers.len()
             && self.by_consumer.keys().all(|one| self.consumers.contains_key(one))
     }
+}
+
+/// The half-open ranges of ascending offsets.
+fn adjoining(offsets: &[i64]) -> impl Iterator<Item = (i64, i64)> + '_ {
+    let ranges = offsets.chunk_by(|offset, next| offset.saturating_add(1) == *next);
+    ranges.map(|range| (range[0], range[0].saturating_add(range.len() as i64)))
 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, Owner, Part, Position, Progress, RecordSize,
-    Run, StreamLimits, StreamState, Upgraded,
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position, Progress,
+    RecordSize, Run, StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -36,6 +36,8 @@ pub enum Value {
     Delivered(Delivered),
     Upgraded(Named<Upgraded>),
     Sizes(Vec<RecordSize>),
+    /// Of `Owner`, with the lease of the run's base.
+    Owners(OwnedRun, Option<Lease>),
 }
 
 /// A row to write, or without a value to delete.
@@ -136,9 +138,10 @@ impl Cursor {
             Part::Identity => Some(Value::Identity(Box::new(Named(self.identity.clone())))),
             Part::Progress => Some(Value::Progress(self.progress)),
             Part::Consumer(number) => self.owners.consumers.get(&number).cloned().map(Value::Consumer),
-            Part::Owner(id) => self.owners.by_id.get(&id).map(|owner| match self.lease(owner.offset) {
-                Some(lease) => Value::Leased(*owner, lease),
-                None => Value::Owner(*owner),
+            Part::Owner(id) => self.owners.runs.get(&id).map(|run| match self.owners.lease_of(run) {
+                Some(lease) if run.is_single() => Value::Leased(run.owner, lease),
+                None if run.is_single() => Value::Owner(run.owner),
+                lease => Value::Owners(run.clone(), lease),
             }),
             Part::Died(chunk) => self.died.chunks().get(&chunk).cloned().map(Value::Chunk),
             Part::Set(_) => None,
@@ -152,7 +155,7 @@ impl Cursor {
             .into_iter()
             .chain(Some(Part::Delivered).filter(|_| self.delivered.sequence > 0))
             .chain(self.owners.consumers.keys().copied().map(Part::Consumer))
-            .chain(self.owners.by_id.keys().copied().map(Part::Owner))
+            .chain(self.owners.runs.keys().copied().map(Part::Owner))
             .chain(self.died.chunks().keys().copied().map(Part::Died));
         let own = parts.map(move |part| self.row(number, part));
         own.chain(self.set.rows().into_iter().map(move |row| of_set(number, row)))
@@ -166,11 +169,11 @@ impl Cursor {
                 (Part::Identity, Value::Identity(identity)) => cursor.identity = identity.0,
                 (Part::Progress, Value::Progress(progress)) => cursor.progress = progress,
                 (Part::Consumer(number), Value::Consumer(consumer)) => cursor.owners.put_consumer(number, consumer),
-                (Part::Owner(id), Value::Owner(owner)) if owner.offset >= 0 => cursor.owners.put(id, owner),
-                (Part::Owner(id), Value::Leased(owner, lease)) if owner.offset >= 0 => {
-                    cursor.owners.put(id, owner);
-                    cursor.owners.lease(Position { offset: owner.offset, id }, lease);
+                (Part::Owner(id), Value::Owner(owner)) => cursor.owners.restore(OwnedRun::single(id, owner), None)?,
+                (Part::Owner(id), Value::Leased(owner, lease)) => {
+                    cursor.owners.restore(OwnedRun::single(id, owner), Some(lease))?;
                 }
+                (Part::Owner(id), Value::Owners(run, lease)) if run.id == id => cursor.owners.restore(run, lease)?,
                 (Part::Delivered, Value::Delivered(delivered)) => cursor.delivered = delivered,
                 (Part::Died(at), Value::Chunk(chunk)) if cursor.died.put(at, chunk.clone()) => {}
                 (Part::Set(key), Value::Set(value)) => of_set.push(ackset::Row { key, value: Some(value) }),

@@ -4,6 +4,7 @@
 mod leases;
 mod load;
 mod naive;
+mod ranged;
 mod retention;
 mod unsent;
 mod upgraded;
@@ -31,6 +32,8 @@ struct Log {
     times: Vec<i64>,
     now: i64,
     tokens: u64,
+    /// Commands are applied in their form by ranges.
+    is_ranged: bool,
 }
 
 fn id(ms: u64, seq: u64) -> Id {
@@ -61,6 +64,7 @@ impl Log {
     }
 
     fn run(&mut self, command: Command) -> Result<Reply, StreamRefusal> {
+        let command = if self.is_ranged { command.into_ranged() } else { command };
         let payload = Payload::command(Tag::StreamBatch, self.now, Bytes::from_static(&[0; 1_000]));
         match self.apply(|machine, at, out| machine.apply_stream(at, &payload, Some(Batch(vec![command])), out)) {
             partition::Reply::Stream(mut replies) => replies.remove(0),

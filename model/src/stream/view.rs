@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cursor, Delivered, Extent, Id, Owner, Position, Progress, Rules, StreamState};
+use super::{Cursor, Delivered, Extent, Id, OwnedRun, Owner, Position, Progress, Rules, StreamState};
 use crate::cursor::ackset::{AckSet, OffsetSet};
 use crate::named::is_default;
 use crate::planted::{self, Bug};
@@ -198,11 +198,11 @@ impl Cursor {
 
     /// The number of pending messages.
     pub fn owned_count(&self) -> usize {
-        self.owners.by_id.len()
+        self.owners.count
     }
 
-    pub fn owner(&self, id: Id) -> Option<&Owner> {
-        self.owners.by_id.get(&id)
+    pub fn owner(&self, id: Id) -> Option<Owner> {
+        self.owners.get(id)
     }
 
     pub fn has_consumer(&self, name: &str) -> bool {
@@ -215,17 +215,19 @@ impl Cursor {
     }
 
     /// The pending messages from the id `from` on: all, or those of one consumer.
-    pub fn owners<'a>(&'a self, consumer: Option<&str>, from: Id) -> Box<dyn Iterator<Item = (Id, &'a Owner)> + 'a> {
+    pub fn owners<'a>(&'a self, consumer: Option<&str>, from: Id) -> Box<dyn Iterator<Item = (Id, Owner)> + 'a> {
+        let first = self.owners.key_before(from);
+        let is_before = move |(id, _): &(Id, Owner)| *id < from;
         let Some(name) = consumer else {
-            return Box::new(self.owners.by_id.range(from..).map(|(id, owner)| (*id, owner)));
+            return Box::new(self.owners.runs.range(first..).flat_map(|(_, run)| run.owners()).skip_while(is_before));
         };
         let owned = self.owners.numbers.get(name).and_then(|number| self.owners.of_consumer(*number));
-        let ids = owned.into_iter().flat_map(move |ids| ids.range(from..));
-        Box::new(ids.filter_map(|id| Some((*id, self.owner(*id)?))))
+        let keys = owned.into_iter().flat_map(move |owned| owned.runs.range(first..));
+        Box::new(keys.filter_map(|key| self.owners.runs.get(key)).flat_map(OwnedRun::owners).skip_while(is_before))
     }
 
-    pub fn pending(&self, id: Id, owner: &Owner) -> Pending {
-        let Owner { offset, consumer, delivered_ms, deliveries, .. } = *owner;
+    pub fn pending(&self, id: Id, owner: Owner) -> Pending {
+        let Owner { offset, consumer, delivered_ms, deliveries, .. } = owner;
         let consumer = self.owners.consumers.get(&consumer).map(|known| known.name.clone()).unwrap_or_default();
         Pending { position: Position { offset, id }, consumer, delivered_ms, deliveries }
     }
@@ -234,7 +236,7 @@ impl Cursor {
     pub fn consumers(&self) -> impl Iterator<Item = ConsumerView> + '_ {
         self.owners.numbers.values().filter_map(|number| {
             let consumer = self.owners.consumers.get(number)?;
-            let pending = self.owners.of_consumer(*number).map_or(0, |owned| owned.len() as u64);
+            let pending = self.owners.of_consumer(*number).map_or(0, |owned| owned.count as u64);
             let name = consumer.name.clone();
             Some(ConsumerView { name, pending, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms })
         })
@@ -251,10 +253,10 @@ impl Cursor {
         let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
         let first_unread = self.unread(extent).flat_map(present).next().map(|(first, _)| first);
 
-        let pending = self.owners.by_id.len() as u64;
+        let pending = self.owners.count as u64;
         let with_record: u64 = self.owners.offsets.runs().map(count).sum();
-        let mut ids = self.owners.by_id.keys().copied();
-        let pending_ids = ids.next().map(|first| (first, ids.next_back().unwrap_or(first)));
+        let first_id = self.owners(None, Id::ZERO).next().map(|(id, _)| id);
+        let pending_ids = first_id.zip(self.owners.runs.last_key_value().map(|(_, run)| run.last().id));
 
         let known = self.set.state().next;
         let passed = self.set.needed_in(0, extent.start) + (extent.start - known).max(0) as u64;
@@ -281,12 +283,14 @@ impl Cursor {
 
     fn leases_view(&self, extent: Extent) -> LeasesView {
         let delivered = Delivered { next: self.delivered.next.max(self.progress.sought), ..self.delivered };
-        let oldest = self.owners.leases.range(extent.start..).next();
-        let before = oldest.map(|(offset, (_, lease))| Delivered { sequence: lease.first_sequence - 1, next: *offset });
+        let oldest = self.owners.leased_from(extent.start).next().and_then(|offset| self.owners.leased(offset));
+        let before =
+            oldest.map(|(_, owner, lease)| Delivered { sequence: lease.first_sequence - 1, next: owner.offset });
+        let redelivered = self.owners.runs.values().filter(|run| run.owner.deliveries > 1);
         LeasesView {
             delivered,
             floor: before.unwrap_or(delivered),
-            redelivered: self.owners.by_id.values().filter(|owner| owner.deliveries > 1).count() as u64,
+            redelivered: redelivered.map(|run| run.len() as u64).sum(),
             active_ms: self.owners.consumers.values().filter_map(|consumer| consumer.active_ms).max(),
         }
     }

@@ -39,6 +39,8 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-unsent", cursors::unsent),
     ("5/log-load", upgraded::load),
     ("5/log-causes", cursors::causes),
+    ("5/log-group-ranges", cursors::group_ranges),
+    ("5/log-lease-ranges", cursors::lease_ranges),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -85,6 +87,9 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Change(_, Change::Settle(_)),
             Command::Change(_, Change::Skip(_)),
             Command::Change(_, Change::GiveBack(_)),
+            Command::Change(_, Change::TakeRanges(_)),
+            Command::Change(_, Change::AcceptIds(_)),
+            Command::Change(_, Change::AcceptOffsets(_)),
         ]
     );
 

@@ -5,9 +5,10 @@ use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
-    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, Identity,
-    Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, Owner, Part, Position, Progress, Receipt,
-    RecordSize, RetentionPolicy, Row, Rules, Run, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
+    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, IdRange,
+    Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, OwnedRun, Owner, Part, Position,
+    PositionRange, Progress, RangedTake, Receipt, RecordSize, RetentionPolicy, Row, Rules, Run, RunMember, Start,
+    StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -90,6 +91,8 @@ fn commands() {
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
+        let messages = vec![PositionRange { first: AT, more: 9 }];
+        let ranged = RangedTake { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages };
         let configure = |ordered_by| Change::Configure(Named(rules(ordered_by)));
         let verdicts = [
             LeaseVerdict::Accept,
@@ -113,6 +116,9 @@ fn commands() {
             Settle: Change::Settle(verdicts.map(|verdict| Receipt { offset: 300, deliveries: 2, verdict }).to_vec());
             Skip: Change::Skip(Ranges::of([(5, 300)]));
             GiveBack: Change::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
+            TakeRanges: Change::TakeRanges(ranged);
+            AcceptIds: Change::AcceptIds(vec![IdRange { first: ID, more: 300 }]);
+            AcceptOffsets: Change::AcceptOffsets(Ranges::of([(5, 300)]));
         });
     });
 }
@@ -152,6 +158,7 @@ fn values() {
         let owner = Owner { offset: 300, consumer: 3, token: TOKEN, delivered_ms: NOW, deliveries: 2 };
         let upgraded =
             Upgraded { from: 300, stale_below: 301, surplus_from: Some(302), unfiltered_below: 303, is_loading: false };
+        let run = OwnedRun { id: ID, owner, members: vec![RunMember { place: 1, offset: 2, ms: 300, seq: 3 }] };
         variants!(golden, Value {
             Head: Value::Head(HEAD);
             Run: Value::Run(Run { first: AT, is_stamped: true });
@@ -171,6 +178,8 @@ fn values() {
             Upgraded: Value::Upgraded(Named(Upgraded { from: 300, ..Upgraded::default() })),
                 Value::Upgraded(Named(upgraded)), Value::Upgraded(Named(Upgraded { is_loading: true, ..upgraded }));
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
+            Owners: Value::Owners(run.clone(), None),
+                Value::Owners(run, Some(Lease { due_ms: NOW + 1, first_sequence: 301, sequence: 301 }));
         });
     });
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn leased(delivery_limit: Option<u32>) -> Rules {
+pub(super) fn leased(delivery_limit: Option<u32>) -> Rules {
     let leases = Leases { ack_wait_ms: vec![100, 500], pending_max: 1_000, ..Leases::default() };
     Rules { delivery_limit, leases: Some(Box::new(leases)), ..Rules::default() }
 }

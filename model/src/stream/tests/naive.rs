@@ -18,6 +18,8 @@ enum Step {
     Accept(usize, u8),
     Claim(usize, u8),
     Seek(usize, u8),
+    /// Whether the further commands name ranges.
+    Ranged(bool),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -34,6 +36,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (0..2_usize, any::<u8>()).prop_map(|(cursor, at)| Step::Accept(cursor, at)),
         2 => (0..2_usize, any::<u8>()).prop_map(|(cursor, at)| Step::Claim(cursor, at)),
         1 => (0..2_usize, any::<u8>()).prop_map(|(cursor, at)| Step::Seek(cursor, at)),
+        3 => any::<bool>().prop_map(Step::Ranged),
     ]
 }
 
@@ -59,6 +62,7 @@ impl Naive {
             |share: u8| self.ids.get(offset(share) as usize).map(|id| Position { offset: offset(share), id: *id });
         match step {
             Step::Tick(ms) => log.now += ms,
+            Step::Ranged(is_ranged) => log.is_ranged = is_ranged,
             Step::Append(count) => log.append(count),
             Step::Add(wanted) => match (wanted, log.add(wanted)) {
                 (_, Ok(id)) => assert_eq!(log.position(next).id, id),

@@ -31,6 +31,10 @@ impl Log<'_> {
         self.change(cursor, [Change::Take(self.plan(consumer, offsets))]);
     }
 
+    fn change_ranged(&mut self, cursor: CursorRef, changes: impl IntoIterator<Item = Change>) {
+        self.commands(changes.into_iter().map(|change| Command::Change(cursor, change).into_ranged()));
+    }
+
     /// Claims twice with one token, as a gateway does after a lost response.
     fn claim(&mut self, cursor: CursorRef, consumer: &str, offsets: &[i64], terms: Terms) {
         let claim =
@@ -260,4 +264,51 @@ pub(super) fn causes(log: &mut Log<'_>) {
     log.now_ms += 500;
     log.change(cursor, [settle(&[1], 2, LeaseVerdict::Retire)]);
     log.claim(cursor, "bob", &[2], Terms::default());
+}
+
+/// The take is longer than a run, and its ids change their time.
+pub(super) fn group_ranges(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade, Command::Begin]);
+    log.produce(100);
+    log.now_ms += 3;
+    log.produce(40);
+    let cursor = log.open("workers", Rules::default());
+    log.take(cursor, "bob", &[2]);
+    let take = log.plan("ann", &Vec::from_iter(0..135));
+    let token = take.token;
+    log.change_ranged(cursor, [Change::Take(take.clone()), Change::Take(take)]);
+
+    let ids = [0, 2, 3, 4, 4, 99, 100, 139].map(|offset| log.id(offset));
+    log.change_ranged(cursor, [Change::Accept(ids.to_vec())]);
+    log.change(cursor, [Change::Accept(vec![log.id(6)])]);
+    log.claim(cursor, "bob", &[50], Terms::default());
+    log.change(cursor, [Change::GiveBack(Named(Unsent { token, from: 133 }))]);
+
+    log.change(cursor, [Change::Seek(BEGINNING)]);
+    log.change_ranged(cursor, [Change::Take(log.plan("cy", &[2, 3, 4, 5, 133, 134]))]);
+    log.change(cursor, [Change::RemoveConsumer("ann".to_owned())]);
+}
+
+pub(super) fn lease_ranges(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
+    log.produce(14);
+    let cursor = log.open("workers", leased(1, short_leases()));
+    let take = Take { skipped: Ranges::of([(3, 4)]), ..log.plan("ann", &[0, 1, 2, 4, 5, 6, 7, 8]) };
+    log.change_ranged(cursor, [Change::Take(take)]);
+    log.change_ranged(
+        cursor,
+        [settle(&[1, 0, 3, 1], 1, LeaseVerdict::Accept), Change::Take(log.plan("ann", &[9, 10]))],
+    );
+    log.change(cursor, [settle(&[5], 1, LeaseVerdict::Release { delay_ms: 0 })]);
+
+    // A message that has died is accepted all the same.
+    log.now_ms += 100;
+    log.change(cursor, [settle(&[7], 1, LeaseVerdict::Retire)]);
+    log.change_ranged(cursor, [settle(&[6, 7], 1, LeaseVerdict::Accept)]);
+
+    let cumulative = Leases { is_cumulative: true, ..short_leases() };
+    log.change(cursor, [Change::Configure(Named(leased(2, cumulative)))]);
+    log.change_ranged(cursor, [Change::Take(log.plan("bob", &[5, 11, 12, 13]))]);
+    log.change_ranged(cursor, [settle(&[11], 1, LeaseVerdict::Accept)]);
 }

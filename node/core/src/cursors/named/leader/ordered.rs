@@ -104,6 +104,10 @@ impl Windows {
                 self.0.remove(&which);
             }
             Change::AddConsumer(_) | Change::Letters(_) => {}
+            // A change gets these forms only as it is proposed.
+            Change::TakeRanges(_) | Change::AcceptIds(_) | Change::AcceptOffsets(_) => {
+                self.0.remove(&which);
+            }
         }
     }
 }

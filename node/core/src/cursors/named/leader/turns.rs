@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::command::{Payload, Tag};
+use model::level::Level;
 use model::named::Named;
 use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
 use tokio::time::{Instant, sleep};
@@ -129,6 +130,9 @@ impl Cursors {
 
     /// `None` if the commands may not be committed.
     async fn propose(&self, handle: &Handle, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+        if self.image.borrow().require(Level::V5).is_ok() {
+            commands = commands.into_iter().map(Command::into_ranged).collect();
+        }
         let upgrades = self.lacks_upgrade(handle);
         if upgrades {
             commands.insert(0, Command::Upgrade);
