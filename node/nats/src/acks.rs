@@ -2,10 +2,11 @@
 //! Invariant: one with a reply subject is confirmed only after its commit.
 use std::collections::BTreeMap;
 
-use model::stream::Receipt;
+use model::stream::{LeaseVerdict, Receipt};
 use node_core::subjects::ReplyInbox;
 use tokio::time::Instant;
 
+use super::carried::{Carried, CarriedCommit};
 use super::client::Client;
 use super::failure::Failure;
 use super::{pull, receipt};
@@ -20,6 +21,8 @@ pub struct Batch {
     names: String,
     receipts: Vec<Receipt>,
     confirmed_to: Vec<ReplyInbox>,
+    /// Set if a pull carries the receipts.
+    carried: Option<CarriedCommit>,
 }
 
 impl Acks {
@@ -40,6 +43,17 @@ impl Acks {
         None
     }
 
+    /// Takes out the batch that this pull can carry. Any verdict but an acceptance must be committed before the pull's
+    /// plan, which would not see it.
+    pub fn carried_by(&mut self, client: &Client, pull: &pull::Asked) -> Option<(Batch, Carried)> {
+        let only_accepts = |batch: &Batch| batch.receipts.iter().all(|receipt| receipt.verdict == LeaseVerdict::Accept);
+        let names =
+            self.0.values().find(|batch| pull.can_carry(client, &batch.names) && only_accepts(batch))?.names.clone();
+        let batch = self.0.remove(&names)?;
+        let (carried, commit) = Carried::new(batch.receipts.clone());
+        Some((Batch { carried: Some(commit), ..batch }, carried))
+    }
+
     pub fn pop(&mut self) -> Option<Batch> {
         self.0.pop_first().map(|(_, batch)| batch)
     }
@@ -53,11 +67,15 @@ impl Batch {
 
 /// A failure leaves the messages pending, and a client that wants a confirmation without one.
 pub async fn send(client: &Client, batch: Batch) {
-    let Batch { names, receipts, confirmed_to } = batch;
+    let Batch { names, receipts, confirmed_to, carried } = batch;
     let (stream, name) = names.split_once('.').unwrap_or_default();
 
     let began = Instant::now();
-    let settled = client.session.acknowledge(stream, name, &receipts).await.map_err(Failure::from);
+    let is_committed = if let Some(commit) = carried { commit.wait().await } else { false };
+    let settled = match is_committed {
+        true => Ok(()),
+        false => client.session.acknowledge(stream, name, &receipts).await.map_err(Failure::from),
+    };
     client.shared.apis.ack.observe(began.elapsed(), settled.is_err());
 
     match settled {

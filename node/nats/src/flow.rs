@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{ByteLimit, Delivery, LinePlace, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
+use node_core::cursors::{ByteLimit, Delivery, Handover, LinePlace, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
 use node_core::subjects::{Receiver, Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use wire::nats::{Headers, Message};
 
+use super::carried::Carried;
 use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
 use super::headers::headers_of;
@@ -32,6 +33,7 @@ pub struct Flow<'a> {
     /// The subscription that a push is for, and its number.
     pub subscriber: Option<(Arc<Subscriber>, u64)>,
     pub sent: Mutex<Sent>,
+    pub carried: Mutex<Carried>,
 }
 
 /// What a flow has sent last.
@@ -165,7 +167,7 @@ impl Flow<'_> {
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit(consumer)?;
-        let mut handover = client.cursors().handover();
+        let mut handover = self.handover(consumer);
         let mut in_order = client.order.begin(self.cursor.stream.group(), &self.cursor.name);
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
         let taken = page.entries.len();
@@ -173,7 +175,9 @@ impl Flow<'_> {
             in_order.wait(first.sequence..=last.sequence).await;
         }
 
-        let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
+        // Carried acknowledgements may free messages that only the next plan sees, as with order by key.
+        let is_drained = !self.carried.lock().note_committed() && page.left == 0;
+        let mut round = Round { messages: 0, bytes: 0, drained: is_drained.then_some(page.seen) };
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
         let mut receipts = Vec::new();
         let mut burst = self.burst();
@@ -211,6 +215,17 @@ impl Flow<'_> {
             return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
         }
         Ok(round)
+    }
+
+    /// Carries the pull's acknowledgements, unless an ephemeral consumer has taken their consumer's name.
+    fn handover(&self, consumer: &Consumer) -> Handover {
+        let mut carried = self.carried.lock();
+        if consumer.ephemeral.is_some() {
+            *carried = Carried::default();
+        }
+        let mut handover = self.client.cursors().handover();
+        handover.carry(carried.receipts.clone());
+        handover
     }
 
     /// For the messages of one page.

@@ -292,11 +292,15 @@ impl<'a> Input<'a> {
 
     async fn begin_pull(&mut self, asked: pull::Asked) {
         let client = self.client;
+        let (batch, carried) = self.acks.carried_by(client, &asked).unzip();
         let earlier = self.after_earlier().await;
+        if let Some(batch) = batch {
+            self.begin_earlier(batch.bytes(), acks::send(client, batch)).await;
+        }
         if let Some(places) = pull::admit(client, &asked) {
             self.begin(async move {
                 earlier.await;
-                Box::pin(pull::run(client, asked)).await;
+                Box::pin(pull::run(client, asked, carried.unwrap_or_default())).await;
                 drop(places);
             });
         }

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 mod acks;
 mod allowance;
 mod api;
+mod carried;
 mod client;
 mod connection;
 mod consumer;

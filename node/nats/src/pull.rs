@@ -13,6 +13,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use wire::nats::Headers;
 
+use super::carried::Carried;
 use super::client::{Client, REMEMBERED_MAX};
 use super::consumer::Consumer;
 use super::failure::{Failure, Result};
@@ -55,6 +56,14 @@ impl Asked {
         let count = str::from_utf8(body.trim_ascii()).ok().and_then(|text| text.parse().ok());
         let request = count.map_or_else(|| Request::read(body), |batch| Ok(Request { batch, ..Request::default() }));
         Self { stream: stream.to_owned(), consumer: consumer.to_owned(), inbox, request, at: Instant::now() }
+    }
+
+    /// Whether the pull is for the consumer of these dotted names, and needs the right that acknowledging needs. A pull
+    /// from an ephemeral consumer may need less.
+    pub fn can_carry(&self, client: &Client, names: &str) -> bool {
+        let is_durable = |known: &Arc<Consumer>| known.ephemeral.is_none();
+        names.split_once('.') == Some((self.stream.as_str(), self.consumer.as_str()))
+            && client.consumers.lock().get(&(self.stream.clone(), self.consumer.clone())).is_some_and(is_durable)
     }
 }
 
@@ -100,7 +109,7 @@ pub fn admit<'a>(client: &'a Client, asked: &Asked) -> Option<[SemaphorePermit<'
     places.map(Into::into)
 }
 
-pub async fn run(client: &Client, asked: Asked) {
+pub async fn run(client: &Client, asked: Asked, carried: Carried) {
     let Asked { stream, consumer, inbox, request, at } = asked;
     let subject = || format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");
     let finding = async {
@@ -115,7 +124,7 @@ pub async fn run(client: &Client, asked: Asked) {
     let is_refused = found.is_err() || request.is_err();
     match (found, request) {
         (Ok((cursor, consumer)), Ok(request)) => {
-            let flow = Flow { client, cursor, inbox, subscriber: None, sent: Sent::now(None) };
+            let flow = Flow { client, cursor, inbox, subscriber: None, sent: Sent::now(None), carried: carried.into() };
             let heartbeat =
                 if request.idle_heartbeat > 0 { request.idle_heartbeat.max(HEARTBEAT_NANOS_MIN) } else { 0 };
             tokio::select! {

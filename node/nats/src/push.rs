@@ -59,6 +59,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
         inbox: client.session.inbox(&subscriber.subject).map_err(Failure::bad_request)?,
         subscriber: Some((subscriber.clone(), id)),
         sent: Sent::now(Some((delivered.sequence, delivered.next))),
+        carried: Default::default(),
     };
     let pushed = tokio::select! {
         biased;

@@ -4,6 +4,8 @@ mod index;
 mod jobs;
 mod publishes;
 
+mod carried;
+
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};

@@ -47,6 +47,7 @@ fn calls() {
             Erase: Call::Erase(vec![AT]);
             OpenWith: Call::OpenWith { name: name(), token: TOKEN, from: CursorStart::Offset(300), rules: Named::default() };
             Seen: Call::Seen(vec![seen.clone()]);
+            AfterReceipts: Call::AfterReceipts { name: name(), receipts: Vec::new(), call: CursorCall::Describe };
         });
 
         let claim = |of| CursorCall::Claim {

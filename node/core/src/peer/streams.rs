@@ -61,6 +61,12 @@ pub struct ConsumerSeen {
     pub cursor: CursorRef,
     pub consumer: String,
     pub at_ms: i64,
+    /// As `Cursor`, behind a `Settle` of these receipts. Succeeds once both are committed. From storage level 5 on.
+    AfterReceipts {
+        name: String,
+        receipts: Vec<Receipt>,
+        call: CursorCall,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -373,7 +379,7 @@ impl Call {
             Self::Open { name, .. } | Self::OpenWith { name, .. } | Self::Wait { cursor: Some(name), .. } => {
                 (name, None)
             }
-            Self::Cursor(name, call) => (name, call.consumer()),
+            Self::Cursor(name, call) | Self::AfterReceipts { name, call, .. } => (name, call.consumer()),
             _ => return false,
         };
         consumer.into_iter().chain([cursor]).any(|name| name.len() > model::limits::CURSOR_NAME_BYTES_MAX)

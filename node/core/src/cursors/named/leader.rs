@@ -37,7 +37,7 @@ use crate::cursors::{
     CursorStart, Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark, StreamCounters, TrimRequest, TrimStrategy,
 };
 use crate::peer::clock::SharedClock;
-use crate::peer::streams::{Call, CallError, Outcome};
+use crate::peer::streams::{Call, CallError, CursorCall, Outcome};
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
 const WAIT: Duration = Duration::from_secs(2);
@@ -139,6 +139,12 @@ impl Cursors {
             Call::Fetch(offsets) => return self.fetch_here(handle, &offsets).await.map(packed),
             Call::Search(span, pattern) => return self.search_here(handle, span, &pattern).await.map(packed),
             Call::Cursor(name, call) => return self.serve_cursor(handle, &name, call).await,
+            Call::AfterReceipts { name, receipts, call } => {
+                // Both calls are queued before either commits, so they share an entry.
+                let settle = self.serve_cursor(handle, &name, CursorCall::Settle(receipts));
+                let (settled, served) = join(Box::pin(settle), Box::pin(self.serve_cursor(handle, &name, call))).await;
+                return settled.and(served);
+            }
 
             Call::Describe => {
                 Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.extent())).await?)

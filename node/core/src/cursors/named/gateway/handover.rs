@@ -9,8 +9,9 @@ use model::stream::{Count, LeaseVerdict, Position, Receipt, Terms, Unsent};
 use parking_lot::Mutex;
 
 use super::StreamError;
+use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, NamedCursor, PullError};
-use crate::peer::streams::{CursorCall, Outcome};
+use crate::peer::streams::{Call, CursorCall, Outcome};
 
 /// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
 /// has no leader, and few of them hold messages. Answered takes are bounded by what their cursors may have pending.
@@ -24,6 +25,8 @@ pub struct Handover {
     takes: Mutex<BTreeMap<u64, Taken>>,
     /// The messages below this offset are sent.
     unsent_from: i64,
+    /// The verdicts that travel with the takes.
+    receipts: Vec<Receipt>,
 }
 
 struct Taken {
@@ -35,6 +38,11 @@ struct Taken {
 }
 
 impl Handover {
+    /// For a single pull, which then succeeds only once these verdicts on its cursor's messages are committed.
+    pub fn carry(&mut self, receipts: Vec<Receipt>) {
+        self.receipts = receipts;
+    }
+
     /// For a single take, whose messages are sent in order.
     pub fn note_sent(&mut self, offset: i64) {
         self.unsent_from = offset + 1;
@@ -59,8 +67,9 @@ impl Handover {
     ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         let consumer = call.consumer().cloned().unwrap_or_default();
         let taken = Taken { cursor: cursor.clone(), consumer, is_answered: false, leased: Vec::new() };
+        let call = self.with_receipts(cursor, call).await?;
         self.takes.lock().insert(token, taken);
-        let answer = self.cursors.call(&cursor.stream, cursor.call(call)).await;
+        let answer = self.cursors.call(&cursor.stream, call).await;
 
         let mut takes = self.takes.lock();
         takes.entry(token).and_modify(|taken| taken.is_answered = answer.is_ok());
@@ -78,6 +87,17 @@ impl Handover {
         }
         answer
     }
+
+    /// Settles the receipts first if the leader may not take them with the call.
+    async fn with_receipts(&self, cursor: &NamedCursor, call: CursorCall) -> Result<Call, StreamError> {
+        if (1..=PAGE_MAX).contains(&self.receipts.len()) && self.cursors.image().require(Level::V5).is_ok() {
+            return Ok(Call::AfterReceipts { name: cursor.name.clone(), receipts: self.receipts.clone(), call });
+        }
+        for some in self.receipts.chunks(PAGE_MAX) {
+            Box::pin(self.cursors.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec())))).await?;
+        }
+        Ok(cursor.call(call))
+    }
 }
 
 impl Drop for Handover {
@@ -91,7 +111,7 @@ impl Drop for Handover {
 
 impl Cursors {
     pub fn handover(&self) -> Handover {
-        Handover { cursors: self.clone(), takes: Mutex::default(), unsent_from: 0 }
+        Handover { cursors: self.clone(), takes: Mutex::default(), unsent_from: 0, receipts: Vec::new() }
     }
 
     /// Tries for as long as the log has no leader.

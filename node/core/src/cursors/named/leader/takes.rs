@@ -109,20 +109,22 @@ impl Cursors {
         windows: &mut Windows,
         which: CursorRef,
         count: usize,
+        accepted: &[i64],
     ) -> Result<(Unread, Fetched)> {
         let now_ms = self.clock().wall_ms();
         let (unread, progress, filter) = handle.named(which, |cursor, machine| {
             let is_repeatable =
                 |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
             let due = cursor.due(now_ms, machine.extent()).take(count + PAGE_MAX).filter(is_repeatable);
-            let due: Vec<i64> = due.take(count).collect();
+            let due: Vec<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
 
-            let new = (count - due.len()).min(cursor.credit());
+            let credit = cursor.credit_after(accepted);
+            let new = (count - due.len()).min(credit);
             let mut unread = match windows.of(which) {
                 Some(window) => Unread::free(window, cursor, machine, new),
                 None => Unread::of(cursor, machine, new),
             };
-            unread.has_more = (unread.has_more && cursor.credit() > new) || due.len() == count;
+            unread.has_more = (unread.has_more && credit > new) || due.len() == count;
             unread.offsets.extend(due);
             unread.offsets.sort_unstable();
             unread.offsets.dedup();
@@ -133,24 +135,26 @@ impl Cursors {
         Ok((unread, fetched))
     }
 
-    /// Answers at once the takes that would change nothing, and returns the others.
+    /// Answers at once the takes that would change nothing, and returns the others. The entry acknowledges the
+    /// ascending offsets `accepted` before its takes.
     pub(super) async fn plan(
         &self,
         handle: &Handle,
         windows: &mut Windows,
         which: CursorRef,
         mut takes: Vec<Waiting>,
+        accepted: &[i64],
     ) -> Result<Vec<Planned>> {
         let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
         let seen = handle.machine(seen)?;
         self.read_ahead(handle, windows, which, count).await?;
-        self.share_out(handle, windows, which, &mut takes)?;
+        self.share_out(handle, windows, which, &mut takes, accepted)?;
         // One message beyond the shares shows whether more are left.
         let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
-        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count).await?;
+        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted).await?;
         // Compaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
-            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX).await?;
+            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted).await?;
         }
 
         let read = unread.offsets.iter().take_while(|offset| fetched.stopped_at.is_none_or(|stop| **offset < stop));

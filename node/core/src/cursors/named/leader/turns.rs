@@ -95,12 +95,16 @@ impl Cursors {
             }
         }
 
-        // Takes come first in the entry, so that no other command of it spoils their plans.
+        // Only acknowledgements come before the takes: they make room, and any other command may spoil a plan.
+        let accepts = others.iter().take_while(|command| only_accepts(command)).count();
+        let later = others.split_off(accepts);
         let mut planned: Vec<Planned> = Vec::new();
         for (which, waiting) in takes {
-            planned.extend(self.plan(handle, windows, which, waiting).await.unwrap_or_default());
+            let accepted = accepted_by(&others, which);
+            planned.extend(self.plan(handle, windows, which, waiting, &accepted).await.unwrap_or_default());
         }
-        let commands: Vec<Command> = planned.iter().map(Planned::command).chain(others).collect();
+        let commands: Vec<Command> =
+            others.into_iter().chain(planned.iter().map(Planned::command)).chain(later).collect();
         if commands.is_empty() {
             return;
         }
@@ -113,17 +117,16 @@ impl Cursors {
             )
         };
         let needs_maintenance = commands.iter().any(changes_maintenance);
-        let Some(replies) = self.propose(handle, commands).await else { return windows.clear() };
+        let Some(mut replies) = self.propose(handle, commands).await else { return windows.clear() };
         if needs_maintenance {
             handle.of_named.needs_maintenance.notify_one();
         }
 
-        let mut replies = replies.into_iter();
-        let taken: Vec<_> = planned.into_iter().zip(&mut replies).collect();
+        let taken: Vec<_> = replies.drain(accepts..accepts + planned.len()).collect();
         for (responder, reply) in responders.into_iter().zip(replies) {
             let _gone = responder.send(reply.map_err(CallError::Refused));
         }
-        for (planned, reply) in taken {
+        for (planned, reply) in planned.into_iter().zip(taken) {
             self.answer(handle, planned, reply).await;
         }
     }
@@ -146,6 +149,25 @@ impl Cursors {
             }
         }
     }
+}
+
+fn only_accepts(command: &Command) -> bool {
+    matches!(command, Command::Change(_, change) if change.only_accepts())
+}
+
+/// The offsets that the receipts of these acknowledgements name for a cursor, ascending.
+fn accepted_by(accepts: &[Command], which: CursorRef) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    for command in accepts {
+        if let Command::Change(of, Change::Settle(receipts)) = command
+            && *of == which
+        {
+            offsets.extend(receipts.iter().map(|receipt| receipt.offset));
+        }
+    }
+    offsets.sort_unstable();
+    offsets.dedup();
+    offsets
 }
 
 /// Apply stamps deliveries and leases with the entry's time, so that is the latest. The leader has planned by the
