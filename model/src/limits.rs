@@ -156,6 +156,9 @@ pub const NAMED_CURSOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Pending messages that share a row. An acknowledgement of one rewrites the row, at about five bytes a message.
 pub const OWNED_RUN_MAX: usize = 128;
+/// Readers of one log, and their part of those bytes: about 20,000 watchers. The rest is left to the named cursors.
+pub const READERS_MAX: usize = 32 * 1024;
+pub const READERS_BYTES_MAX: usize = NAMED_CURSORS_BYTES_MAX / 4 * 3;
 /// Bytes that takes leave free, so that a new consumer can claim a full cursor's messages, and dead letters can leave.
 pub const CURSOR_BYTES_SPARE: usize = 256 * 1024;
 /// Bytes of a stream's runs of ids, removed offsets and deduplication keys: about a million ids that writers choose.

@@ -21,6 +21,8 @@ mod load;
 mod owned_run;
 mod owners;
 mod ranged;
+mod reader;
+mod readers;
 mod record_sizes;
 mod records;
 mod retention;
@@ -52,7 +54,8 @@ pub(crate) use interest::Audience;
 pub use key::{Key, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
 pub use owned_run::{OwnedRun, Owner, RunMember};
-pub use owners::Consumer;
+pub use owners::{Consumer};
+pub use reader::{Reader, ReaderCommand, ReaderRef};
 pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;
@@ -84,6 +87,7 @@ pub struct StreamState {
     sizes: sizes::Sizes,
     index: index::Index,
     cursors: cursors::Cursors,
+    readers: readers::Readers,
     cost: cost::Cost,
     /// Set once the log has the rules of storage level 5.
     upgraded: Option<Upgraded>,

@@ -27,7 +27,7 @@ impl PartitionMachine {
         if !self.stream.has_head() || self.cursors().next().is_some() {
             return Err(StreamRefusal::NotOwnTopic);
         }
-        if self.state.next_offset > 0 || self.stream.cursor_count() > 0 || self.stream.is_loading() {
+        if self.state.next_offset > 0 || self.stream.consumer_count() > 0 || self.stream.is_loading() {
             return Err(StreamRefusal::Id(UnmetCondition::Unexpected(self.state.next_offset).into()));
         }
         let Outline { start, next, max_timestamp, max_timestamp_offset } = outline;

@@ -71,6 +71,7 @@ impl PartitionMachine {
                 return reply;
             }
             Command::Keep(Named(limits)) => {
+                self.stream.promote_readers_for(limits, scene, rows);
                 self.stream.keep(limits, extent);
                 self.trim_to_rules(at, out);
                 0
@@ -86,6 +87,7 @@ impl PartitionMachine {
             }
             Command::BeginLoad(Named(outline)) => self.begin_load(at, outline, out)?,
             Command::EndLoad(contents) => self.end_load(at, contents, out)?,
+            Command::Reader(command) => self.stream.change_readers(command, scene, rows)?,
         };
         Ok(stream::Reply::Changed(changed))
     }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConsumerConflict, Contents, Head, Id, IdRefusal, Position, Receipt, Rules, StreamLimits};
+use super::{ConsumerConflict, Contents, Head, Id, IdRefusal, Position, ReaderCommand, Receipt, Rules, StreamLimits};
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
 use crate::named::Named;
@@ -44,6 +44,8 @@ pub enum Command {
     BeginLoad(Named<Outline>),
     /// Gives a loading stream the rest of its copy. A repetition changes nothing.
     EndLoad(Contents),
+    /// From storage level 5 on.
+    Reader(ReaderCommand),
 }
 
 /// The counters of a copied log.

@@ -7,8 +7,7 @@ use std::ops::RangeInclusive;
 use super::cursor::{Around, Identity};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
-    Change, Command, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row, Start, StreamRefusal,
-    StreamState, Take,
+    Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{AckSetRefusal, Ranges};
@@ -23,7 +22,8 @@ const TEXT_BYTES: usize = 32 << 10;
 pub(super) struct Cursors {
     pub(super) open: BTreeMap<u32, Cursor>,
     numbers: BTreeMap<String, u32>,
-    bytes: usize,
+    /// Those of the log's readers included.
+    pub(super) bytes: usize,
 }
 
 /// The entry and the log, as a command for a cursor finds them.
@@ -102,7 +102,7 @@ impl StreamState {
         self.cursors.get(which)
     }
 
-    fn room(&self, scene: Scene) -> usize {
+    pub(super) fn room(&self, scene: Scene) -> usize {
         limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(scene.room)
     }
 
@@ -122,10 +122,13 @@ impl StreamState {
     }
 
     /// Checks the leases that the cursor of this name is to get against those of the other cursors.
-    fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRefusal> {
+    pub(super) fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRefusal> {
         let Some(leases) = leases.filter(|_| self.is_upgraded()) else { return Ok(()) };
         let others = self.cursors.open.values().filter(|other| other.name() != name);
         let others: Vec<&Leases> = others.filter_map(Cursor::leases).collect();
+        if leases.consumers_max.is_some_and(|max| (others.len() + self.readers().len()) as u64 >= max) {
+            return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
+        }
         let is_work_queue = self.limits.retention == RetentionPolicy::WorkQueue;
         leases.check_among(&others, is_work_queue).map_err(StreamRefusal::Conflict)
     }
@@ -143,6 +146,9 @@ impl StreamState {
             } else {
                 Err(StreamRefusal::Exists)
             };
+        }
+        if self.reader(&identity.name).is_some() {
+            return Err(StreamRefusal::Exists);
         }
         if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
             return Err(StreamRefusal::LongName);

@@ -28,6 +28,9 @@ pub enum Key {
     Upgraded,
     /// The page of records' sizes that begins at this offset.
     Sizes(i64),
+    /// The reader with this number, and its position.
+    Reader(u64),
+    ReaderAt(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,6 +80,8 @@ impl Key {
             Key::Indexed(offset) => of(9, &offset.to_be_bytes()),
             Key::Upgraded => of(10, &[]),
             Key::Sizes(offset) => of(11, &offset.to_be_bytes()),
+            Key::Reader(number) => of(12, &number.to_be_bytes()),
+            Key::ReaderAt(number) => of(13, &number.to_be_bytes()),
         }
     }
 }

@@ -15,6 +15,7 @@ impl StreamState {
             Command::SetHead { .. } | Command::Open { .. } | Command::Change(..) | Command::Evict(_) => {
                 self.is_loading()
             }
+            Command::Reader(_) => self.is_loading(),
             Command::Begin | Command::Keep(_) | Command::Upgrade | Command::BeginLoad(_) | Command::EndLoad(_) => false,
         }
     }
@@ -23,7 +24,9 @@ impl StreamState {
     pub(crate) fn copied_rows(&self) -> Vec<Row> {
         let is_of_this_log =
             |row: &Row| matches!(row.key, Key::Cost | Key::Sample(_) | Key::Cursor(_, Part::Set(ackset::Key::Last(_))));
-        let mut rows: Vec<Row> = self.rows().filter(|row| !is_of_this_log(row)).collect();
+        // A reader goes with its client, which makes another.
+        let is_of_reader = |row: &Row| matches!(row.key, Key::Reader(_) | Key::ReaderAt(_));
+        let mut rows: Vec<Row> = self.rows().filter(|row| !is_of_this_log(row) && !is_of_reader(row)).collect();
         for row in &mut rows {
             if let Some(Value::Set(ackset::Value::Dead(dead))) = &mut row.value {
                 dead.letters = None;
@@ -41,6 +44,7 @@ impl StreamState {
     fn is_plausible(&self, extent: Extent) -> bool {
         let is_sound = |block: &Block| block.records <= extent.next.unsigned_abs() && block.largest <= RECORD_BYTES_MAX;
         self.sizes.total <= u64::MAX / 2
+            && self.readers.open.is_empty()
             && self.sizes.blocks.values().all(is_sound)
             && self.index.by_offset.values().all(|indexed| indexed.bytes <= RECORD_BYTES_MAX)
             && self.upgraded.is_none_or(|upgraded| upgraded.stale_below <= extent.next)

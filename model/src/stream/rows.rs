@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position, Progress,
-    RecordSize, Run, StreamLimits, StreamState, Upgraded,
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position, Progress, Reader, RecordSize, Run, StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -38,6 +37,7 @@ pub enum Value {
     Sizes(Vec<RecordSize>),
     /// Of `Owner`, with the lease of the run's base.
     Owners(OwnedRun, Option<Lease>),
+    Reader(Box<Named<Reader>>),
 }
 
 /// A row to write, or without a value to delete.
@@ -70,6 +70,10 @@ impl StreamState {
             }
             Key::Upgraded => self.upgraded.map(Named).map(Value::Upgraded),
             Key::Sizes(offset) => self.sizes.of_records.pages.get(&offset).cloned().map(Value::Sizes),
+            Key::Reader(number) => {
+                self.readers.open.get(&number).map(|(reader, _)| Value::Reader(Box::new(Named(reader.clone()))))
+            }
+            Key::ReaderAt(number) => self.readers.open.get(&number).map(|(_, at)| Value::Delivered(*at)),
         };
         Row { key, value }
     }
@@ -84,6 +88,7 @@ impl StreamState {
             .chain(self.cost.samples.keys().copied().map(Key::Sample))
             .chain(self.sizes.blocks.keys().copied().map(Key::Block))
             .chain(self.sizes.of_records.pages.keys().copied().map(Key::Sizes))
+            .chain(self.readers.open.keys().flat_map(|number| [Key::Reader(*number), Key::ReaderAt(*number)]))
             .chain(self.index.stale.keys().chain(self.index.by_offset.keys()).copied().map(Key::Indexed));
         let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
         own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
@@ -106,6 +111,13 @@ impl StreamState {
             (Key::Indexed(offset), Value::Indexed(indexed)) => self.index.push(offset, indexed),
             (Key::Upgraded, Value::Upgraded(Named(upgraded))) => self.upgraded = Some(upgraded),
             (Key::Sizes(offset), Value::Sizes(page)) => return self.sizes.of_records.put(offset, page),
+            (Key::Reader(number), Value::Reader(reader)) => {
+                return self.put_reader(number, reader.0, Delivered::default());
+            }
+            (Key::ReaderAt(number), Value::Delivered(delivered)) => match self.readers.open.get_mut(&number) {
+                Some((_, at)) if delivered.next >= 0 => *at = delivered,
+                _ => return false,
+            },
             _ => return false,
         }
         true

@@ -5,6 +5,7 @@ mod leases;
 mod load;
 mod naive;
 mod ranged;
+mod readers;
 mod retention;
 mod unsent;
 mod upgraded;

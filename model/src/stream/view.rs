@@ -21,6 +21,7 @@ pub struct StreamView {
     pub last_removed: Id,
     /// Records that were ever added.
     pub added: u64,
+    /// Named cursors and readers.
     pub cursors: usize,
 }
 
@@ -76,6 +77,9 @@ pub struct LeasesView {
     pub redelivered: u64,
     /// When a message was last delivered, in ms since 1970.
     pub active_ms: Option<i64>,
+    /// The consumer is no named cursor, but a [reader](super::Reader).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_reader: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +113,7 @@ impl StreamState {
             last: self.last_id(extent),
             last_removed: self.head.map_or(Id::ZERO, |head| head.last_removed),
             added: self.added(extent),
-            cursors: self.cursor_count(),
+            cursors: self.consumer_count(),
         }
     }
 
@@ -292,6 +296,7 @@ impl Cursor {
             floor: before.unwrap_or(delivered),
             redelivered: redelivered.map(|run| run.len() as u64).sum(),
             active_ms: self.owners.consumers.values().filter_map(|consumer| consumer.active_ms).max(),
+            is_reader: false,
         }
     }
 }

@@ -41,6 +41,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-causes", cursors::causes),
     ("5/log-group-ranges", cursors::group_ranges),
     ("5/log-lease-ranges", cursors::lease_ranges),
+    ("5/log-readers", upgraded::readers),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -74,6 +75,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Evict(_),
             Command::BeginLoad(_),
             Command::EndLoad(_),
+            Command::Reader(_),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),

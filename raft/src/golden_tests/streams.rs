@@ -5,10 +5,7 @@ use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
-    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, IdRange,
-    Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, OwnedRun, Owner, Part, Position,
-    PositionRange, Progress, RangedTake, Receipt, RecordSize, RetentionPolicy, Row, Rules, Run, RunMember, Start,
-    StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
+    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, IdRange, Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, OwnedRun, Owner, Part, Position, PositionRange, Progress, RangedTake, Reader, ReaderCommand, ReaderRef, Receipt, RecordSize, RetentionPolicy, Row, Rules, Run, RunMember, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
@@ -88,6 +85,7 @@ fn commands() {
             Evict: Command::Evict(Ranges::of([(5, 300)]));
             BeginLoad: Command::BeginLoad(Named(outline));
             EndLoad: Command::EndLoad(Contents { rows, recent: vec![Once { until: NOW, key: 3 }] });
+            Reader: Command::Reader(ReaderCommand::Close(Vec::new()));
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
@@ -123,6 +121,24 @@ fn commands() {
     });
 }
 
+fn reader() -> Reader {
+    Reader { name: name(), generation: 70_000, token: TOKEN, rules: with_leases(), lasts_below: 300 }
+}
+
+#[test]
+fn commands_of_readers() {
+    check("5/reader-commands", |golden| {
+        let which = || ReaderRef { name: name(), generation: 70_000 };
+        let delivered = Delivered { sequence: 301, next: 300 };
+        variants!(golden, ReaderCommand {
+            Open: ReaderCommand::Open { reader: Box::new(Named(reader())), from: 5 };
+            Advance: ReaderCommand::Advance(vec![(which(), delivered)]);
+            Close: ReaderCommand::Close(vec![which()]);
+            Promote: ReaderCommand::Promote { which: which(), delivered, skipped: Ranges::of([(5, 300)]) };
+        });
+    });
+}
+
 #[test]
 fn keys() {
     /// Pins the row and its key.
@@ -147,6 +163,8 @@ fn keys() {
             Indexed: Key::Indexed(300);
             Upgraded: Key::Upgraded;
             Sizes: Key::Sizes(256);
+            Reader: Key::Reader(300);
+            ReaderAt: Key::ReaderAt(300);
         });
     });
 }
@@ -180,6 +198,7 @@ fn values() {
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
             Owners: Value::Owners(run.clone(), None),
                 Value::Owners(run, Some(Lease { due_ms: NOW + 1, first_sequence: 301, sequence: 301 }));
+            Reader: Value::Reader(Box::new(Named(reader())));
         });
     });
 }

@@ -7,8 +7,8 @@ use model::named::Named;
 use model::partition::{MovedBatch, Relocation};
 use model::record::{NO_HORIZON, keyed_batch, sample_batch, sample_facts, thinned_batch};
 use model::stream::{
-    Change, Command, Contents, Discard, Head, Id, Key, Leases, Outline, RetentionPolicy, Row, Rules, StreamLimits,
-    Value,
+    Change, Command, Contents, Delivered, Discard, Head, Id, Key, Leases, Outline, Reader, ReaderCommand,
+    RetentionPolicy, Row, Rules, StreamLimits, Value,
 };
 
 use super::appends::put;
@@ -132,4 +132,27 @@ pub(super) fn load(log: &mut Log<'_>) {
     let rows = vec![Row { key: Key::Head, value: Some(Value::Head(head)) }];
     log.commands([Command::EndLoad(Contents { rows, recent: vec![Once { until: log.now_ms + 1, key: 3 }] })]);
     log.produce(1);
+}
+
+pub(super) fn readers(log: &mut Log<'_>) {
+    let open_reader = |name: &str, token, consumers_max| {
+        let reader = Reader { name: name.to_owned(), token, rules: filtered(&[], consumers_max), ..Reader::default() };
+        Command::Reader(ReaderCommand::Open { reader: Box::new(Named(reader)), from: 1 })
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits::default());
+    log.produce(6);
+    log.commands(["closed", "promoted", "kept", "kept"].map(|name| open_reader(name, 1, None)));
+    log.commands([open_reader("kept", 2, None), open_reader("fourth", 1, Some(3)), open("kept", 1, Rules::default())]);
+
+    let [closed, which, kept] =
+        ["closed", "promoted", "kept"].map(|name| log.partition().stream().reader(name).expect(name).0.which());
+    let delivered = Delivered { sequence: 2, next: 3 };
+    log.commands([
+        Command::Reader(ReaderCommand::Advance(vec![(kept.clone(), delivered), (kept, Delivered::default())])),
+        Command::Reader(ReaderCommand::Close(vec![closed])),
+        Command::Reader(ReaderCommand::Promote { which, delivered, skipped: Ranges::of([(4, 5)]) }),
+    ]);
+    log.set_limits(StreamLimits { retention: RetentionPolicy::Interest, ..StreamLimits::default() });
+    log.commands([open_reader("late", 1, None)]);
 }

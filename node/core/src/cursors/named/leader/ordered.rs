@@ -70,7 +70,8 @@ impl Windows {
             | Command::Upgrade
             | Command::Evict(_)
             | Command::BeginLoad(_)
-            | Command::EndLoad(_) => {}
+            | Command::EndLoad(_)
+            | Command::Reader(_) => {}
         }
     }
 

@@ -1,0 +1,195 @@
+//! The readers of one log. They take their bytes from the budget of the named cursors, so a checkpoint holds both.
+//! Invariants: no reader has the name of a named cursor; only an upgraded log that keeps its records by limits has any.
+
+use std::collections::BTreeMap;
+
+use super::{
+    ConsumerConflict, Delivered, Extent, Id, Identity, Key, LeasesView, NamedCursorView, Part, Progress, Reader,
+    ReaderCommand, ReaderRef, RetentionPolicy, Row, Scene, Start, StreamLimits, StreamRefusal, StreamState,
+};
+use crate::cursor::ackset::Ranges;
+use crate::limits;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Readers {
+    /// By the numbers of their rows.
+    pub(super) open: BTreeMap<u64, (Reader, Delivered)>,
+    numbers: BTreeMap<String, u64>,
+    bytes: usize,
+}
+
+impl StreamState {
+    /// The reader, and the position that was last committed for it.
+    pub fn reader(&self, name: &str) -> Option<(&Reader, Delivered)> {
+        let (reader, delivered) = self.readers.open.get(self.readers.numbers.get(name)?)?;
+        Some((reader, *delivered))
+    }
+
+    pub fn reader_at(&self, which: &ReaderRef) -> Option<(&Reader, Delivered)> {
+        self.reader(&which.name).filter(|(reader, _)| reader.generation == which.generation)
+    }
+
+    /// The oldest first.
+    pub fn readers(&self) -> impl ExactSizeIterator<Item = (&Reader, Delivered)> {
+        self.readers.open.values().map(|(reader, delivered)| (reader, *delivered))
+    }
+
+    /// The number of named cursors and readers.
+    pub fn consumer_count(&self) -> usize {
+        self.cursor_count() + self.readers.open.len()
+    }
+
+    /// The reader as a cursor at this position. Its count of unread messages ignores its filter.
+    pub fn reader_view(&self, reader: &Reader, delivered: Delivered, extent: Extent) -> NamedCursorView {
+        let from = delivered.next.clamp(extent.start, extent.next);
+        let lost = if self.limits.can_lose() { (extent.start - delivered.next).max(0) as u64 } else { 0 };
+        NamedCursorView {
+            name: reader.name.clone(),
+            generation: reader.generation,
+            rules: reader.rules.clone(),
+            progress: Progress { lost, acknowledged: delivered.sequence, ..Progress::default() },
+            unread: self.count(from, extent.next),
+            oldest: self.present(from, extent.next).next().map(|(first, _)| first),
+            pending: 0,
+            pending_without_record: 0,
+            pending_ids: None,
+            dead: 0,
+            dead_pending: 0,
+            revivable: 0,
+            consumers: 0,
+            leases: LeasesView { delivered, floor: delivered, is_reader: true, ..LeasesView::default() },
+        }
+    }
+
+    pub(crate) fn change_readers(
+        &mut self,
+        command: ReaderCommand,
+        scene: Scene,
+        rows: &mut Vec<Row>,
+    ) -> Result<u64, StreamRefusal> {
+        match command {
+            ReaderCommand::Open { reader, from } => {
+                self.open_reader(Reader { generation: scene.at.index, ..reader.0 }, from, scene, rows)
+            }
+            ReaderCommand::Advance(positions) => {
+                Ok(positions.iter().filter_map(|(which, delivered)| self.advance(which, *delivered)).count() as u64)
+            }
+            ReaderCommand::Close(readers) => {
+                Ok(readers.iter().filter_map(|which| self.remove_reader(which)).count() as u64)
+            }
+            ReaderCommand::Promote { which, delivered, skipped } => {
+                let number = self.advance(&which, delivered).ok_or(StreamRefusal::NoCursor)?;
+                let (reader, delivered) = self.remove_reader(&which).ok_or(StreamRefusal::NoCursor)?;
+                let promoted = self.promote(&reader, delivered, skipped, scene, rows);
+                if promoted.is_err() {
+                    self.put_reader(number, reader, delivered);
+                }
+                promoted
+            }
+        }
+    }
+
+    /// A stream that begins to delete by its cursors must count its readers among them. Those that find no place end.
+    pub(crate) fn promote_readers_for(&mut self, rules: StreamLimits, scene: Scene, rows: &mut Vec<Row>) {
+        if rules.version <= self.limits.version || rules.retention == RetentionPolicy::Limits {
+            return;
+        }
+        let all: Vec<ReaderRef> = self.readers().map(|(reader, _)| reader.which()).collect();
+        let removed: Vec<(Reader, Delivered)> = all.iter().filter_map(|which| self.remove_reader(which)).collect();
+        for (reader, delivered) in removed.into_iter().take(limits::NAMED_CURSORS_MAX) {
+            let _or_ended = self.promote(&reader, delivered, Ranges::default(), scene, rows);
+        }
+    }
+
+    fn open_reader(
+        &mut self,
+        reader: Reader,
+        from: i64,
+        scene: Scene,
+        rows: &mut Vec<Row>,
+    ) -> Result<u64, StreamRefusal> {
+        let of_cursor = self.cursor(&reader.name).map(|(_, cursor)| cursor.identity.token);
+        if let Some(token) = of_cursor.or(self.reader(&reader.name).map(|(known, _)| known.token)) {
+            return if token == reader.token { Ok(0) } else { Err(StreamRefusal::Exists) };
+        }
+        if reader.name.len() > limits::CURSOR_NAME_BYTES_MAX {
+            return Err(StreamRefusal::LongName);
+        }
+        self.check_leases(&reader.name, reader.leases())?;
+
+        let delivered = Delivered { sequence: 0, next: from.clamp(0, scene.extent.next) };
+        if !self.is_upgraded() || self.limits.retention != RetentionPolicy::Limits {
+            return self.promote(&reader, delivered, Ranges::default(), scene, rows);
+        }
+        if self.readers.open.len() >= limits::READERS_MAX
+            || self.readers.bytes + reader.bytes() > limits::READERS_BYTES_MAX
+        {
+            return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
+        }
+        if self.room(scene) < reader.bytes() + limits::CURSOR_BYTES_SPARE {
+            return Err(StreamRefusal::LogFull);
+        }
+
+        let number = self.readers.open.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        self.put_reader(number, reader, delivered);
+        self.touched.extend([Key::Reader(number), Key::ReaderAt(number)]);
+        Ok(1)
+    }
+
+    /// Returns the reader's number.
+    fn advance(&mut self, which: &ReaderRef, delivered: Delivered) -> Option<u64> {
+        self.reader_at(which)?;
+        let number = *self.readers.numbers.get(&which.name)?;
+        let (_, known) = self.readers.open.get_mut(&number)?;
+        *known = known.max(delivered);
+        self.touched.insert(Key::ReaderAt(number));
+        Some(number)
+    }
+
+    /// Opens the named cursor that takes a reader's place.
+    fn promote(
+        &mut self,
+        reader: &Reader,
+        delivered: Delivered,
+        skipped: Ranges,
+        scene: Scene,
+        rows: &mut Vec<Row>,
+    ) -> Result<u64, StreamRefusal> {
+        let Reader { name, generation, token, mut rules, .. } = reader.clone();
+        // The consumer is counted already.
+        if let Some(leases) = &mut rules.leases {
+            leases.consumers_max = None;
+        }
+        let offset = delivered.next.clamp(scene.extent.start, scene.extent.next);
+        let start = Start { offset, after: Id::ZERO, read: None };
+        self.open(Identity { name, generation, token, rules }, start, scene, rows)?;
+        self.note_unfiltered(scene.extent.next);
+
+        let (which, _) = self.cursor(&reader.name).ok_or(StreamRefusal::NoCursor)?;
+        if let Some(cursor) = self.cursors.open.get_mut(&which.number).filter(|_| delivered.sequence > 0) {
+            cursor.delivered = delivered;
+            cursor.owners.touched.insert(Part::Delivered);
+        }
+        self.skip(which, skipped, 0, scene, rows);
+        Ok(1)
+    }
+
+    /// Returns false if the name is taken.
+    pub(super) fn put_reader(&mut self, number: u64, reader: Reader, delivered: Delivered) -> bool {
+        self.readers.bytes += reader.bytes();
+        self.cursors.bytes += reader.bytes();
+        let is_new = self.readers.numbers.insert(reader.name.clone(), number).is_none();
+        self.readers.open.insert(number, (reader, delivered));
+        is_new
+    }
+
+    fn remove_reader(&mut self, which: &ReaderRef) -> Option<(Reader, Delivered)> {
+        self.reader_at(which)?;
+        let number = self.readers.numbers.remove(&which.name)?;
+        let (reader, delivered) = self.readers.open.remove(&number)?;
+        self.readers.bytes -= reader.bytes();
+        self.cursors.bytes -= reader.bytes();
+        self.touched.extend([Key::Reader(number), Key::ReaderAt(number)]);
+        Some((reader, delivered))
+    }
+}
