@@ -119,6 +119,7 @@ bugs! {
     ExpectationIgnored = "an append passes whatever it expects of its key's last record (both writers of a compare-and-set win)",
     SkipRemoves = "a work queue removes the messages that one consumer's filter passes over",
     UnsentCounted = "a delivery that its node never sent counts against the delivery limit",
+    ReaderRunsAhead = "a reader's page counts as sent when the leader has read it (a lost answer leaves a gap)",
     AcknowledgedUnhandled = "the library acknowledges a message before its handler has ended (auto-ack: a failed job is lost)",
     HandlersOutliveLink = "the library lets its handlers run on after a lost connection, beside those of the next one",
     StretchCutShort = "the index of subjects lacks the last record of each stretch (a filter skips a wanted message for good)",

@@ -42,6 +42,8 @@ pub use crate::peer::streams::{
 };
 pub use named::gateway::handover::Handover;
 pub use named::gateway::lines::LinePlace;
+pub use named::gateway::readers::ReaderPull;
+pub use named::gateway::watchers::KnownReader;
 pub use named::gateway::{NewEntry, StreamError, digest};
 pub use named::leader::maintenance::Offers;
 pub use named::leader::spent::SpentMessages;
@@ -96,6 +98,7 @@ struct Inner {
     keys_known: Arc<AtomicUsize>,
     keys_exempt: Arc<AtomicUsize>,
     lines: named::gateway::lines::Lines,
+    watched: named::gateway::readers::WatchedLogs,
     blocked: usage::BlockedReads,
     /// The places for the takes that are being given back.
     giving_back: Semaphore,
@@ -126,6 +129,7 @@ impl Cursors {
             keys_exempt: Arc::default(),
             times: Mutex::default(),
             lines: named::gateway::lines::Lines::default(),
+            watched: named::gateway::readers::WatchedLogs::default(),
             blocked: usage::BlockedReads::default(),
             giving_back: Semaphore::new(named::gateway::handover::GIVEN_BACK_MAX),
             offers: watch::Sender::default(),

@@ -3,7 +3,7 @@
 use model::named::is_default;
 use model::stream::{Ephemeral, Leases, NamedCursorView};
 use model::subject;
-use node_core::cursors::digest;
+use node_core::cursors::{KnownReader, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -37,6 +37,9 @@ pub struct Consumer {
     pub digest: u128,
     #[serde(skip)]
     pub generation: u64,
+    /// Set if the consumer is no named cursor.
+    #[serde(skip)]
+    pub reader: Option<KnownReader>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -150,7 +153,8 @@ impl Consumer {
         let note = &view.rules.leases.as_ref().ok_or_else(Failure::no_consumer)?.protocol_config;
         let consumer: Self = serde_json::from_str(note).map_err(|_| Failure::no_consumer())?;
         let ephemeral = Ephemeral::of(&view.rules);
-        Ok(Self { digest: digest(&[note.as_bytes()]), generation: view.generation, ephemeral, ..consumer })
+        let reader = KnownReader::of(view);
+        Ok(Self { digest: digest(&[note.as_bytes()]), generation: view.generation, ephemeral, reader, ..consumer })
     }
 
     /// A durable consumer has no maker, or an update back to an ephemeral one would let that user delete it.
@@ -299,6 +303,14 @@ impl Config {
     pub fn hastens_end_of(&self, known: &Self) -> bool {
         let lifetime = |config: &Self| json::ms(config.inactive_threshold).unwrap_or(i64::MAX);
         !known.durable_name.is_empty() && (self.durable_name.is_empty() || lifetime(self) < lifetime(known))
+    }
+
+    /// Whether nothing but the consumer's own client depends on how far it has come.
+    pub fn only_reads(&self) -> bool {
+        self.durable_name.is_empty()
+            && self.acks.ack_policy == AckPolicy::None
+            && self.push.deliver_group.is_empty()
+            && self.rules().is_empty()
     }
 
     /// The patterns of which a message must match one; none if all messages do.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{ByteLimit, Delivery, Handover, LinePlace, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
+use node_core::cursors::{ByteLimit, Delivery, Handover, KnownReader, LinePlace, NamedCursor, ReadWatermark, SpentMessages, StreamEntry, StreamError, TakeRequest};
 use node_core::subjects::{Receiver, Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -101,11 +101,16 @@ impl Flow<'_> {
     /// Waits until the place has a turn, or the flow is not wanted. Cancel safe.
     pub async fn news(&self, consumer: &Consumer, place: &LinePlace, seen: ReadWatermark) -> Result<(), StreamError> {
         let permit = self.permit(consumer)?;
+        let news = async {
+            let Some(reader) = &consumer.reader else { return self.client.cursors().wait_unread(&permit, seen).await };
+            self.client.cursors().wait_reader(&permit, reader).await;
+            Ok(())
+        };
         tokio::select! {
             biased;
             () = self.unwanted() => Ok(()),
             forbidden = self.client.session.access().revoked(|| self.permit(consumer).map(drop)) => Err(forbidden),
-            news = self.client.cursors().wait_turn(&permit, place, seen) => news,
+            news = news => news,
         }
     }
 
@@ -167,6 +172,9 @@ impl Flow<'_> {
         let fit = ByteLimit { bytes: strict.unwrap_or(granted), overhead, is_strict: strict.is_some() };
         let take = TakeRequest { consumer: info::node_name(client.shared.node_id()), count };
         let permit = self.permit(consumer)?;
+        if let Some(reader) = &consumer.reader {
+            return Box::pin(self.read(consumer, &permit, reader, take, fit)).await;
+        }
         let mut handover = self.handover(consumer);
         let mut in_order = client.order.begin(self.cursor.stream.group(), &self.cursor.name);
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
@@ -211,8 +219,29 @@ impl Flow<'_> {
                 .await;
         }
         if round.messages < taken {
-            // A further take would get the same messages, and reach nobody either.
-            return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
+            return Err(unheard());
+        }
+        Ok(round)
+    }
+
+    /// The round of a reader, which has nothing to settle.
+    async fn read(
+        &self,
+        consumer: &Consumer,
+        permit: &Permit<Read, NamedCursor>,
+        reader: &KnownReader,
+        take: TakeRequest,
+        fit: ByteLimit,
+    ) -> Result<Round, StreamError> {
+        let (page, leased, pull) = self.client.cursors().pull_reader(permit, reader, take, fit).await?;
+        let mut round = Round { messages: 0, bytes: 0, drained: (page.left == 0).then_some(page.seen) };
+        for (entry, delivery) in page.entries.iter().zip(leased.deliveries) {
+            round.messages += 1;
+            let unread = leased.unread + (page.entries.len() - round.messages) as u64;
+            self.client.output.wait_for_space().await;
+            let bytes = self.deliver(consumer, entry, delivery, unread);
+            round.bytes += bytes.ok_or_else(unheard)?;
+            pull.note_sent(entry.position.offset, delivery);
         }
         Ok(round)
     }
@@ -271,4 +300,9 @@ impl Flow<'_> {
         };
         is_received.then(|| message.bytes())
     }
+}
+
+/// Ends a flow whose messages reach nobody, since a further take would get the same ones.
+fn unheard() -> StreamError {
+    StreamError::Limit("no subscriber takes the messages".to_owned())
 }

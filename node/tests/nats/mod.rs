@@ -6,6 +6,8 @@ mod publishes;
 
 mod carried;
 
+mod readers;
+
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};

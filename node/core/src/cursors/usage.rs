@@ -45,9 +45,9 @@ impl GroupConsumer<'_> {
     }
 }
 
-/// The ids of a log's cursors with leases, and of the consumers of its groups that hold messages.
+/// The ids of a log's readers and cursors with leases, and of the consumers of its groups that hold messages.
 fn holders(machine: &PartitionMachine) -> Vec<u128> {
-    let mut ids = Vec::new();
+    let mut ids: Vec<u128> = machine.stream().readers().map(|(reader, _)| digest(&[reader.name.as_bytes()])).collect();
     for (_, cursor) in machine.stream().cursors() {
         if cursor.leases().is_some() {
             ids.push(digest(&[cursor.name().as_bytes()]));

@@ -2,14 +2,13 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerConflict, ConsumerView, Contents, CursorRef, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView,
-    NamedCursorView, Outline, Pending, Position, Progress, Receipt, Rules, StreamRefusal, StreamView, Terms,
+    Claimed, ConsumerConflict, ConsumerView, Contents, CursorRef, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView, Outline, Pending, Position, Progress, ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms,
     UnmetCondition, Unsent, Usage,
 };
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, Ticket, TrimRequest, TrimStrategy,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, ReaderCall, ReaderNote, ReadersMark, ReadersNews, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, Ticket, TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
@@ -18,6 +17,7 @@ const ID: Id = Id { ms: NOW as u64, seq: 301 };
 pub(super) const AT: Position = Position { offset: 300, id: ID };
 const SEEN: ReadWatermark = ReadWatermark { next: 301, applied: 70_000 };
 const TICKET: Ticket = Ticket { gateway: TOKEN, number: 300, wants_rest: true };
+const MARK: ReadersMark = ReadersMark { epoch: TOKEN, next: 301, ended: 2 };
 
 fn name() -> String {
     "workers".to_owned()
@@ -48,6 +48,7 @@ fn calls() {
             OpenWith: Call::OpenWith { name: name(), token: TOKEN, from: CursorStart::Offset(300), rules: Named::default() };
             Seen: Call::Seen(vec![seen.clone()]);
             AfterReceipts: Call::AfterReceipts { name: name(), receipts: Vec::new(), call: CursorCall::Describe };
+            Reader: Call::Reader(ReaderCall::Note(Vec::new()));
         });
 
         let claim = |of| CursorCall::Claim {
@@ -84,6 +85,25 @@ fn calls() {
     });
 }
 
+fn reader() -> ReaderRef {
+    ReaderRef { name: name(), generation: 70_000 }
+}
+
+#[test]
+fn calls_for_readers() {
+    check("18/reader-calls", |golden| {
+        let sent = Delivered { sequence: 302, next: 301 };
+        let note = || ReaderNote { which: reader(), sent, token: TOKEN, is_waiting: true };
+        let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
+        variants!(golden, ReaderCall {
+            Open: ReaderCall::Open { name: name(), token: TOKEN, from: 5, lasts_below: 300, rules: Named::default() };
+            Pull: ReaderCall::Pull { note: note(), take: TakeRequest { consumer: name(), count: 100 }, fit };
+            Note: ReaderCall::Note(vec![note()]);
+            Wait: ReaderCall::Wait { seen: Some(MARK), with_subjects: true };
+        });
+    });
+}
+
 fn cursor() -> NamedCursorView {
     NamedCursorView {
         name: name(),
@@ -113,7 +133,10 @@ fn cursor() -> NamedCursorView {
 
 fn cursor_with_leases() -> NamedCursorView {
     let (delivered, floor) = (Delivered { sequence: 302, next: 301 }, Delivered { sequence: 4, next: 5 });
-    NamedCursorView { leases: LeasesView { delivered, floor, redelivered: 1, active_ms: Some(NOW) }, ..cursor() }
+    NamedCursorView {
+        leases: LeasesView { delivered, floor, redelivered: 1, active_ms: Some(NOW), is_reader: false },
+        ..cursor()
+    }
 }
 
 #[test]
@@ -139,6 +162,7 @@ fn outcomes() {
             Usage: Outcome::Usage(Report(usage));
             Pulled: Outcome::Pulled(page(), leased.clone());
             Turns: Outcome::Turns(vec![5, 300]);
+            News: Outcome::News(ReadersNews { seen: MARK, subjects: Some(vec![name()]), ended: vec![reader()] });
         });
         variants!(golden, CallError as Unserved {
             Retry as Again: CallError::Retry;

@@ -176,7 +176,7 @@ impl Monitor {
             }
 
             // Only its replicas know that a partition without a leader has named cursors.
-            let has_cursors = local.raft().partition(|machine| machine.stream().cursor_count() > 0) == Some(true);
+            let has_cursors = local.raft().partition(|machine| machine.stream().consumer_count() > 0) == Some(true);
             if has_cursors && self.leader(log).node.is_none() {
                 sample.add_gap(ChartTarget::of_topic(&image, local.placement().id));
             }

@@ -7,8 +7,7 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
-    Claimed, ConsumerView, Contents, Count, CursorRef, Id, NamedCursorView, Outline, Pending, Position, Receipt, Rules,
-    StreamRefusal, StreamView, Terms, Unsent, Usage,
+    Claimed, ConsumerView, Contents, Count, CursorRef, Delivered, Id, NamedCursorView, Outline, Pending, Position, ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +66,63 @@ pub struct ConsumerSeen {
         receipts: Vec<Receipt>,
         call: CursorCall,
     },
+    /// From storage level 5 on.
+    Reader(ReaderCall),
+}
+
+/// What only the readers of a stream need (ADR 029). They also answer the calls of a cursor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReaderCall {
+    /// Below the offset `lasts_below`, the reader gets only the last record of each subject.
+    Open {
+        name: String,
+        token: u64,
+        from: i64,
+        lasts_below: i64,
+        rules: Named<Rules>,
+    },
+    /// Reads on behind what was sent, and leaves the reader where it is: the gateway's next note moves it.
+    Pull {
+        note: ReaderNote,
+        take: TakeRequest,
+        fit: ByteLimit,
+    },
+    Note(Vec<ReaderNote>),
+    /// Answered within a short time with what has happened since the last answer.
+    Wait {
+        seen: Option<ReadersMark>,
+        with_subjects: bool,
+    },
+}
+
+/// What a gateway tells of a reader. It counts as a use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReaderNote {
+    pub which: ReaderRef,
+    /// The last message that the gateway has sent.
+    pub sent: Delivered,
+    /// Of the pull that begins, or else of the last one that has ended.
+    pub token: u64,
+    /// A client waits for messages.
+    pub is_waiting: bool,
+}
+
+/// How far a gateway has followed a log for its readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadersMark {
+    /// Drawn by each leader.
+    pub epoch: u64,
+    pub next: i64,
+    /// The number of readers that have ended under that leader.
+    pub ended: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadersNews {
+    pub seen: ReadersMark,
+    /// The subjects that were written; `None` if any reader may have news.
+    pub subjects: Option<Vec<String>>,
+    pub ended: Vec<ReaderRef>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -344,6 +400,7 @@ impl SubjectCount {
     }
     /// The numbers of places.
     Turns(Vec<u64>),
+    News(ReadersNews),
 }
 
 /// A page on its way.

@@ -1,4 +1,5 @@
-//! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases.
+//! The requests that make, change, describe, list and delete consumers. A consumer is a named cursor with leases,
+//! or a reader.
 use std::time::Duration;
 
 use model::controller::security::Operation;
@@ -53,7 +54,9 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     }
 
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
-    check_among_others(client, &cursor, &config, &of_stream).await?;
+    if !is_reader(client, &cursor, &config, &of_stream) {
+        check_among_others(client, &cursor, &config, &of_stream).await?;
+    }
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
     let found = match finished_view(client, &seen).await {
         Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
@@ -145,6 +148,14 @@ async fn releases_for(
     Ok(repeatable.map(|one| Receipt { offset: one.position.offset, deliveries: one.deliveries, verdict }).collect())
 }
 
+/// Whether a new consumer becomes a reader. Its log then judges it among the others.
+fn is_reader(client: &Client, cursor: &NamedCursor, config: &Config, stream: &stream::Config) -> bool {
+    config.only_reads()
+        && stream.retention == Retention::Limits
+        && client.session.listening(&cursor.stream).is_ok()
+        && client.cursors().allows_readers()
+}
+
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
 /// among the delivered ones.
 fn undelivered_from(view: &NamedCursorView) -> i64 {
@@ -196,12 +207,19 @@ async fn open(
     consumer: &Consumer,
     stream: &stream::Config,
 ) -> Result<()> {
-    let rules = rules(client, cursor, consumer, Rules::default())?;
+    let mut rules = rules(client, cursor, consumer, Rules::default())?;
+    let consumers_max = json::limit(stream.max_consumers);
+    if is_reader(client, cursor, &consumer.config, stream) {
+        if let Some(leases) = &mut rules.leases {
+            leases.consumers_max = consumers_max;
+        }
+        return Box::pin(open_reader(client, cursor, &consumer.config, stream, rules)).await;
+    }
+
     let offsets = first_offsets(client, cursor, &consumer.config, stream).await?;
     let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
-    let consumers_max = json::limit(stream.max_consumers);
     if between.is_empty() {
         return Ok(client.cursors().open_with(cursor, from, rules, consumers_max).await?);
     }
@@ -213,6 +231,31 @@ async fn open(
     let seen = client.session.authorize_consumer(Describe, cursor, consumer.ephemeral.as_ref())?;
     let generation = client.cursors().describe_cursor(&seen).await?.generation;
     Ok(client.cursors().replace_rules(cursor, generation, rules).await?)
+}
+
+async fn open_reader(
+    client: &Client,
+    cursor: &Permit<Read, NamedCursor>,
+    config: &Config,
+    of_stream: &stream::Config,
+    rules: Rules,
+) -> Result<()> {
+    if !skips_between(config, of_stream) {
+        let from = first_offsets(client, cursor, config, of_stream).await?[0];
+        return Ok(client.cursors().open_reader(cursor, from, 0, rules).await?);
+    }
+    let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
+    let at_end = ReadRange { confirmed: true, ..ReadRange::tail(RangeBound::END, 0) };
+    let end = client.cursors().read(&stream, at_end).await?.rest.start;
+    Ok(client.cursors().open_reader(cursor, 0, end, rules).await?)
+}
+
+/// Whether the consumer passes over older messages between those with which it begins.
+fn skips_between(config: &Config, of_stream: &stream::Config) -> bool {
+    let is_one_subject = matches!(&config.filter()[..], [only] if !subject::has_wildcard(only));
+    config.start.deliver_policy == Deliver::LastPerSubject
+        && of_stream.limits.max_msgs_per_subject != 1
+        && !is_one_subject
 }
 
 /// The ascending offsets with which the consumer begins; it gets everything from the last of them on.
@@ -234,14 +277,13 @@ async fn first_offsets(
     }
 
     let start = &config.start;
-    let is_one_subject = matches!(&patterns[..], [only] if !subject::has_wildcard(only));
     Ok(match start.deliver_policy {
         Deliver::All => vec![0],
         Deliver::LastPerSubject if of_stream.limits.max_msgs_per_subject == 1 => vec![0],
         Deliver::New => vec![offset_of(RangeBound::END).await?],
         Deliver::ByStartSequence => vec![i64::try_from(start.opt_start_seq - 1).unwrap_or(i64::MAX)],
         Deliver::ByStartTime => vec![offset_of(RangeBound::TimeMs(json::time_ms(&start.opt_start_time)?)).await?],
-        Deliver::LastPerSubject if !is_one_subject => {
+        Deliver::LastPerSubject if skips_between(config, of_stream) => {
             let end = offset_of(RangeBound::END).await?;
             let found = client.session.subjects_in(&stream, &patterns, end).await?;
             let mut offsets: Vec<i64> = found.into_values().map(|found| found.last).chain([end]).collect();

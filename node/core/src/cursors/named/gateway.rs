@@ -6,6 +6,8 @@ mod cursor;
 pub(in crate::cursors) mod handover;
 mod leases;
 pub(in crate::cursors) mod lines;
+pub(in crate::cursors) mod readers;
+pub(in crate::cursors) mod watchers;
 
 use std::ops::Range;
 use std::time::Duration;

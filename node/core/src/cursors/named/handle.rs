@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 use super::leader::cache::LeaderCache;
 use super::leader::jobs::Turns;
 use super::leader::lines::Lines;
+use super::leader::roster::Roster;
 
 #[derive(Default)]
 pub(in crate::cursors) struct NamedHandle {
@@ -23,6 +24,9 @@ pub(in crate::cursors) struct NamedHandle {
     pub records_read: AtomicU64,
     /// The offset below which this replica's index of subjects has every record.
     pub index_reach: AtomicI64,
+    pub roster: Mutex<Roster>,
+    /// Notified when a gateway has told what it has sent of a reader.
+    pub has_notes: Notify,
 }
 
 impl NamedHandle {

@@ -1,5 +1,6 @@
 //! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
-//! `turns`, and is answered after its commit. Keeps no state except a cache and the lines of waiting consumers.
+//! `turns`, and is answered after its commit. Keeps no state except a cache, the lines of waiting consumers and the
+//! roster of readers.
 pub(in crate::cursors) mod cache;
 mod cursor;
 pub(in crate::cursors) mod index;
@@ -18,6 +19,9 @@ mod receipts;
 mod sizes;
 pub(in crate::cursors) mod spent;
 mod shares;
+mod readers;
+mod reading;
+pub(in crate::cursors) mod roster;
 mod takes;
 mod turns;
 mod upgrade;
@@ -30,7 +34,9 @@ use model::controller::topology::LogOperation;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Command, Ephemeral, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage};
+use model::stream::{
+    Command, Ephemeral, Head, IdRefusal, NamedCursorView, Reply, Rules, StreamRefusal, UnmetCondition, Usage,
+};
 use tokio::time::timeout;
 
 use crate::cursors::{
@@ -138,7 +144,8 @@ impl Cursors {
             Call::Read(span) => return self.read_here(handle, span).await.map(packed),
             Call::Fetch(offsets) => return self.fetch_here(handle, &offsets).await.map(packed),
             Call::Search(span, pattern) => return self.search_here(handle, span, &pattern).await.map(packed),
-            Call::Cursor(name, call) => return self.serve_cursor(handle, &name, call).await,
+            Call::Reader(call) => return Box::pin(self.serve_readers(handle, call)).await,
+            Call::Cursor(name, call) => return self.serve_consumer(handle, &name, call).await,
             Call::AfterReceipts { name, receipts, call } => {
                 // Both calls are queued before either commits, so they share an entry.
                 let settle = self.serve_cursor(handle, &name, CursorCall::Settle(receipts));
@@ -159,7 +166,10 @@ impl Cursors {
                     let stream = machine.stream();
                     stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.extent())).collect()
                 });
-                Outcome::Cursors(Report(views.await?))
+                let mut views: Vec<NamedCursorView> = views.await?;
+                views.extend(Box::pin(self.reader_views(handle)).await?);
+                views.sort_by(|one, other| one.name.cmp(&other.name));
+                Outcome::Cursors(Report(views))
             }
             Call::Wait { cursor, seen } => {
                 cursor.iter().for_each(|name| handle.note_use(name, WAIT));
@@ -247,12 +257,17 @@ impl Cursors {
             let (which, known) = machine.stream().cursor(&name)?;
             Ephemeral::of(known.rules())?.yields_name.then_some(which)
         })?;
-        let replaced = yielding.filter(|_| Ephemeral::of(&rules).is_none());
+        let yielding_reader = handle.machine(|machine| {
+            let (known, _) = machine.stream().reader(&name)?;
+            Ephemeral::of(&known.rules)?.yields_name.then(|| known.which())
+        })?;
+        let replaces = Ephemeral::of(&rules).is_none();
         let open = handle.change(Command::Open { name, token, start, rules: Named(rules) });
-        match replaced {
-            // Both commands are queued before either commits, so the reader's client has no time to take the name back.
-            Some(which) => Box::pin(join(handle.close(which), open)).await.1,
-            None => open.await,
+        // Both commands are queued before either commits, so the reader's client has no time to take the name back.
+        match (yielding, yielding_reader) {
+            (Some(which), _) if replaces => Box::pin(join(handle.close(which), open)).await.1,
+            (_, Some(which)) if replaces => Box::pin(join(handle.close_readers(&[which]), open)).await.1,
+            _ => open.await,
         }
     }
 }

@@ -26,7 +26,11 @@ impl Cursors {
             let (_, cursor) = machine.stream().cursor(name)?;
             Some(first_messages(cursor, machine, from, count.min(PEEK_MAX)))
         });
-        let Some(mut messages) = found.flatten() else { return Ok(None) };
+        let found = match found.flatten() {
+            None => Box::pin(self.reader_messages(log, name, from, count.min(PEEK_MAX))).await?,
+            found => found,
+        };
+        let Some(mut messages) = found else { return Ok(None) };
 
         let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
         let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
@@ -45,11 +49,22 @@ impl Cursors {
         messages.retain(|message| message.record.is_some() || message.state == CursorMessageState::Pending);
         Ok(Some(messages))
     }
+
+    async fn reader_messages(
+        &self,
+        log: GroupId,
+        name: &str,
+        from: i64,
+        count: usize,
+    ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
+        let Some(handle) = self.0.leaders.lock().get(&log).cloned() else { return Ok(None) };
+        let offsets = self.peek_reader(&handle, name, from, count).await.map_err(RemoteError::failed)?;
+        Ok(offsets.map(|offsets| offsets.into_iter().map(|offset| bare(offset, CursorMessageState::Unread)).collect()))
+    }
 }
 
-/// By offset, without records. A pending message that a seek has also made unread counts as pending.
-fn first_messages(cursor: &Cursor, machine: &PartitionMachine, from: i64, count: usize) -> Vec<CursorMessage> {
-    let bare = |offset, state| CursorMessage {
+fn bare(offset: i64, state: CursorMessageState) -> CursorMessage {
+    CursorMessage {
         offset,
         id: String::new(),
         state,
@@ -57,7 +72,11 @@ fn first_messages(cursor: &Cursor, machine: &PartitionMachine, from: i64, count:
         deliveries: None,
         delivered_ms: None,
         record: None,
-    };
+    }
+}
+
+/// By offset, without records. A pending message that a seek has also made unread counts as pending.
+fn first_messages(cursor: &Cursor, machine: &PartitionMachine, from: i64, count: usize) -> Vec<CursorMessage> {
     let offsets = |(first, end): (i64, i64)| {
         let present = machine.stream().present(first.max(from).max(machine.log_start()), end);
         present.flat_map(|(first, end)| first..end)

@@ -8,7 +8,7 @@ use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
 use model::partition::PartitionMachine;
-use model::stream::{Cursor, Leases, NamedCursorView, Position};
+use model::stream::{Cursor, Leases, NamedCursorView, Position, ReaderRef};
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -194,7 +194,12 @@ impl Cursors {
     ) -> CursorFigures {
         let mut figures = figures(view);
         let mut oldest = view.oldest;
-        if view.unread > 0 && view.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty()) {
+        if view.leases.is_reader {
+            let live = Box::pin(self.live_view(local, view, &mut reading.filtering_left)).await;
+            let Some(live) = live else { return CursorFigures { unfiltered: view.unread, ..figures } };
+            figures = self::figures(&live);
+            oldest = live.oldest;
+        } else if view.unread > 0 && view.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty()) {
             let unknown = CursorFigures { unfiltered: view.unread, ..figures };
             let handle = self.0.leaders.lock().get(&local.group()).cloned();
             let Some(handle) = handle else { return unknown };
@@ -212,6 +217,24 @@ impl Cursors {
             None => Some(0.0),
         };
         figures
+    }
+
+    /// A reader as its leader knows it. Takes its time from `budget`, and begins no count of a filter without.
+    async fn live_view(
+        &self,
+        local: &LocalPartition,
+        committed: &NamedCursorView,
+        budget: &mut Duration,
+    ) -> Option<NamedCursorView> {
+        let handle = self.0.leaders.lock().get(&local.group()).cloned()?;
+        let which = ReaderRef { name: committed.name.clone(), generation: committed.generation };
+        let has_filter = committed.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty());
+        let has_time = !budget.is_zero();
+
+        let began = Instant::now();
+        let view = self.reader_view(&handle, &which, has_time).await.ok();
+        *budget = budget.saturating_sub(began.elapsed());
+        view.filter(|view| has_time || !has_filter || view.unread == 0)
     }
 
     /// How long the oldest ready or unacknowledged message has waited, a delayed one since it is due. `None` also for
@@ -276,7 +299,7 @@ fn queue_lags(logs: &[LedLog]) -> BTreeMap<GroupId, f64> {
 /// Without figures.
 fn log_cursor(view: &NamedCursorView) -> LogCursor {
     let leases = view.rules.leases.as_deref();
-    let is_ephemeral = leases.is_some_and(Leases::is_ephemeral);
+    let is_ephemeral = view.leases.is_reader || leases.is_some_and(Leases::is_ephemeral);
     LogCursor {
         rules: view.rules.named(),
         name: view.name.clone(),
@@ -289,8 +312,14 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
 /// `None` for a replica that holds no records.
 fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorView>> {
     local.raft().partition(|machine| {
-        let chosen = machine.stream().cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
-        chosen.map(|(_, cursor)| view_of(cursor, machine)).collect()
+        let stream = machine.stream();
+        let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
+        let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine)).collect();
+
+        let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
+        views.extend(readers.map(|(reader, committed)| stream.reader_view(reader, committed, machine.extent())));
+        views.sort_by(|one, other| one.name.cmp(&other.name));
+        views
     })
 }
 

@@ -8,42 +8,43 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::named::Named;
-use model::stream::{Command, CursorRef, RetentionPolicy};
+use model::stream::{Command, CursorRef, ReaderRef, RetentionPolicy};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Result;
+use super::roster::{OFFER_PARTS, Roster};
 use crate::cursors::{Cursors, Handle, RangeBound};
 use crate::peer::streams::CallError;
-use crate::peer::subjects::{Interest, PushConsumer, Role};
+use crate::peer::subjects::Interest;
 
 /// The least time between two rounds, unless a cursor comes or goes; and the most that a round filters.
 const REST: Duration = Duration::from_millis(250);
 /// The most time between two rounds, since the wall clock may be set.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The cursors that push to a subject, of the logs that are led here.
-pub type Offers = BTreeMap<GroupId, Arc<BTreeSet<Interest>>>;
+/// The cursors and readers that push to a subject, of the logs that are led here; by their log and their part.
+pub type Offers = BTreeMap<(GroupId, u8), Arc<BTreeSet<Interest>>>;
 
-/// One log's offers, until this is dropped.
+/// One part of a log's offers, until this is dropped.
 struct Offered<'a> {
     all: &'a watch::Sender<Offers>,
-    log: GroupId,
+    part: (GroupId, u8),
     own: Arc<BTreeSet<Interest>>,
 }
 
 impl Offered<'_> {
-    fn replace(&mut self, offers: BTreeSet<Interest>) {
-        if *self.own == offers {
+    fn replace(&mut self, offers: Arc<BTreeSet<Interest>>) {
+        if Arc::ptr_eq(&self.own, &offers) || self.own == offers {
             return;
         }
-        let before = std::mem::replace(&mut self.own, Arc::new(offers));
+        let before = std::mem::replace(&mut self.own, offers);
         self.all.send_modify(|all| {
             if !self.own.is_empty() {
-                all.insert(self.log, self.own.clone());
+                all.insert(self.part, self.own.clone());
             // The loop that follows this one may have begun already.
-            } else if all.get(&self.log).is_some_and(|known| Arc::ptr_eq(known, &before)) {
-                all.remove(&self.log);
+            } else if all.get(&self.part).is_some_and(|known| Arc::ptr_eq(known, &before)) {
+                all.remove(&self.part);
             }
         });
     }
@@ -51,25 +52,29 @@ impl Offered<'_> {
 
 impl Drop for Offered<'_> {
     fn drop(&mut self) {
-        self.replace(BTreeSet::new());
+        self.replace(Arc::default());
     }
 }
 
 impl Handle {
-    fn offers(&self) -> BTreeSet<Interest> {
-        let offers = self.machine(|machine| {
+    /// The named cursors have the last part, so a reader that has become one is withdrawn before it is offered again.
+    fn offers(&self) -> BTreeMap<u8, Arc<BTreeSet<Interest>>> {
+        let pushing = self.machine(|machine| {
             let pushing = machine.stream().cursors().filter_map(|(which, cursor)| {
-                let subject = cursor.leases()?.pushes_to.clone()?;
-                let source = PushConsumer {
-                    stream: self.queue.name.clone(),
-                    cursor: cursor.name().to_owned(),
-                    generation: which.generation,
-                };
-                Some(Interest { vhost: self.queue.vhost.clone(), subject, role: Role::Source(source) })
+                let name = cursor.name().to_owned();
+                Some((ReaderRef { name, generation: which.generation }, cursor.leases()?.pushes_to.clone()?))
             });
-            pushing.collect()
+            pushing.collect::<Vec<_>>()
         });
-        offers.unwrap_or_default()
+
+        let mut of_cursors = BTreeSet::new();
+        for (which, subject) in pushing.unwrap_or_default() {
+            let _or_no_leader = self.follow_reader(&which);
+            of_cursors.insert(self.offer(&which.name, which.generation, subject));
+        }
+        let mut parts = self.roster().offers.clone();
+        parts.insert(OFFER_PARTS, Arc::new(of_cursors));
+        parts
     }
 
     /// Closes the cursors that have expired, and returns when the next may. Pending messages and waiting dead letters
@@ -127,11 +132,19 @@ impl Cursors {
 
     /// Never returns. The leader wakes this loop when it opens, and so does a change of rules or cursors.
     pub(in crate::cursors) async fn maintain(self, handle: Arc<Handle>) {
-        let mut offered = Offered { all: &self.0.offers, log: handle.local.group(), own: Arc::default() };
+        let mut offered: BTreeMap<u8, Offered<'_>> = BTreeMap::new();
         let mut news = handle.local.news();
         loop {
             let is_leading = handle.open.load(Ordering::Acquire);
-            offered.replace(if is_leading { handle.offers() } else { BTreeSet::new() });
+            if !is_leading {
+                *handle.of_named.roster.lock() = Roster::default();
+            }
+            let parts = if is_leading { handle.offers() } else { BTreeMap::new() };
+            offered.retain(|part, _| parts.contains_key(part));
+            for (part, offers) in parts {
+                let new = || Offered { all: &self.0.offers, part: (handle.local.group(), part), own: Arc::default() };
+                offered.entry(part).or_insert_with(new).replace(offers);
+            }
             let round = if is_leading { Box::pin(self.maintenance_round(&handle)).await } else { Ok(None) };
 
             let due = async {
@@ -157,9 +170,10 @@ impl Cursors {
         self.give_rules(handle).await?;
         self.give_entries(handle).await?;
         let limits = self.image().subject_stream(&handle.queue).map(|stream| stream.limits).unwrap_or_default();
+        let of_readers = handle.tend_readers().await?;
         let mut leasing = handle.leasing();
         if leasing.is_empty() && limits.age_ms.is_none() {
-            return Ok(None);
+            return Ok(of_readers);
         }
 
         let until_spent = self.retire_spent(handle).await?;
@@ -177,7 +191,7 @@ impl Cursors {
         if limits.retention == RetentionPolicy::Interest {
             handle.trim_behind_filters().await?;
         }
-        Ok(Some(pause.min(until_spent)))
+        Ok(Some(pause.min(until_spent).min(of_readers.unwrap_or(PAUSE_MAX))))
     }
 
     /// The rules that the image has for the stream, if they are newer than the log's.
@@ -188,10 +202,10 @@ impl Cursors {
     }
 
     pub(in crate::cursors) async fn give_rules(&self, handle: &Handle) -> Result<()> {
-        match self.newer_rules(handle) {
-            Some(command) => handle.of_named.turns.run(command).await.map(drop),
-            None => Ok(()),
-        }
+        let Some(command) = self.newer_rules(handle) else { return Ok(()) };
+        // New rules may make the readers named cursors, which begin at the committed positions.
+        handle.commit_positions().await?;
+        handle.of_named.turns.run(command).await.map(drop)
     }
 
     /// Returns when the oldest record that stays will be too old.

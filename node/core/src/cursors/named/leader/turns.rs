@@ -113,7 +113,10 @@ impl Cursors {
         let changes_maintenance = |command: &Command| {
             matches!(
                 command,
-                Command::Open { .. } | Command::EndLoad(_) | Command::Change(_, Change::Close | Change::Configure(_))
+                Command::Open { .. }
+                    | Command::EndLoad(_)
+                    | Command::Reader(_)
+                    | Command::Change(_, Change::Close | Change::Configure(_))
             )
         };
         let needs_maintenance = commands.iter().any(changes_maintenance);
