@@ -172,11 +172,27 @@ impl Cursors {
 
         let passing_max = self.passing_max(handle, which, end).await.unwrap_or(u64::MAX);
 
-        handle.named(which, |cursor, machine| {
+        let mut view = handle.named(which, |cursor, machine| {
             let view = cursor.view(machine.stream(), machine.extent());
             let unread = cursor.unread_before(end, machine.stream(), machine.extent());
             NamedCursorView { unread: unread.min(view.unread).min(passing_max), ..view }
-        })
+        })?;
+        if view.unread == 0 {
+            view.unread = Box::pin(self.unread_beyond(handle, which, end)).await?;
+        }
+        Ok(view)
+    }
+
+    /// Counts the unread messages behind the `end` that the filter has reached. They may have replaced earlier ones,
+    /// whose keys a listing would lack if it ended here.
+    async fn unread_beyond(&self, handle: &Handle, which: CursorRef, end: i64) -> Result<u64> {
+        let (first, patterns) = handle.named(which, |cursor, machine| {
+            let beyond = Extent { start: end.max(machine.log_start()), next: machine.next_offset() };
+            let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
+            (first, cursor.filter().to_vec())
+        })?;
+        let Some((from, _)) = first else { return Ok(0) };
+        self.count_to_end(handle, &patterns, from).await
     }
 
     /// The most unread messages below `end` that pass the cursor's filter. `None` if the filter has seen them all.
@@ -228,7 +244,7 @@ impl Cursors {
             end => end?,
         };
         let mut page = handle.take(which, take, Some(fit), token, ticket).await?;
-        let leased = handle.named(which, |cursor, machine| {
+        let mut leased = handle.named(which, |cursor, machine| {
             let delivery = |entry: &StreamEntry| {
                 let offset = entry.position.offset;
                 Some(Delivery { count: cursor.leased(offset)?.1.deliveries, sequence: cursor.lease(offset)?.sequence })
@@ -239,6 +255,10 @@ impl Cursors {
             let unread = cursor.unread_before(end, machine.stream(), machine.extent());
             Leased { deliveries, unread, dead }
         })?;
+        // A take that has left nothing ends a listing, or a busy writer would keep it going for ever.
+        if leased.unread == 0 && page.left > 0 {
+            leased.unread = Box::pin(self.unread_beyond(handle, which, end)).await?;
+        }
         let (packed, parts) = page.pack();
         Ok((Outcome::Pulled(packed, leased), parts))
     }

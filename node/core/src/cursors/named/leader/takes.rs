@@ -43,8 +43,8 @@ impl Planned {
     }
 
     fn page(&self, entries: Vec<StreamEntry>) -> Page {
-        // A take that has lost its messages to a trim looks again.
-        let left = self.has_more || (entries.is_empty() && !self.entries.is_empty());
+        // A take that has lost messages to a trim, or to newer ones of their keys, looks again.
+        let left = self.has_more || entries.len() < self.entries.len();
         Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
     }
 }
