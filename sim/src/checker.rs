@@ -36,6 +36,7 @@ pub mod minority_bounded;
 pub mod nats_flows;
 pub mod nats_limits;
 pub mod nats_order;
+mod nats_reader;
 pub mod nats_stored;
 pub mod nats_swaps;
 pub mod nats_together;
@@ -134,6 +135,7 @@ pub const ALL: &[Checker] = &[
     ("S22 MovesKeep", stream_moves::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S22 UnsentUncounted", nats_unsent::check),
+    ("S22 ReadersGapless", nats_reader::check),
     ("S22 CreatedTogether", nats_together::check),
     ("S23 KeysInOrder", key_order::check),
     ("S23 HandlersEnd", library_cancels::check),

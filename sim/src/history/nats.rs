@@ -93,6 +93,9 @@ pub struct Arrival {
     pub node: u32,
 }
 
+/// The key of the archive's messages that the reader gets.
+pub const READ_KEY: u32 = 1;
+
 #[derive(Default)]
 pub struct Nats {
     pub logs: BTreeMap<&'static str, Log>,
@@ -105,6 +108,8 @@ pub struct Nats {
     pub tickets: Vec<usize>,
     /// That worker's pulls which had no answer when their connection was lost.
     pub pulls_cut: usize,
+    /// The sequences of the archive that have reached the reader, in that order.
+    pub read: Vec<u64>,
     pub swaps: Vec<Swap>,
     pub notices: Vec<Notice>,
     pub arrivals: Vec<Arrival>,

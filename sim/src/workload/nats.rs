@@ -1,6 +1,6 @@
 //! The workload of the NATS door: publishers and pull workers on a stream that keeps everything and on a work queue,
 //! writers that compare and set the keys of a bucket, and a core publisher and subscriber on different nodes.
-//! `impatient` abandons its pulls, and `limits` has the streams with limits.
+//! `impatient` abandons its pulls, `reader` acknowledges nothing, and `limits` has the streams with limits.
 //! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
 
 mod bucket;
@@ -8,6 +8,7 @@ mod client;
 mod impatient;
 mod limits;
 mod notices;
+mod reader;
 mod streams;
 
 use std::time::Duration;
@@ -60,7 +61,7 @@ async fn play(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let [late, prompt, small] = LIMITED_CONSUMERS.map(|consumer| streams::work(client(), consumer).boxed_local());
     // Until then the late consumer's messages must outlast every burst.
     let late = sleep(writing_end().saturating_sub(now())).then(|()| late).boxed_local();
-    endless.extend([late, prompt, small]);
+    endless.extend([late, prompt, small, reader::run(client()).boxed_local()]);
     endless.push(search(client(), calls.clone()).boxed_local());
 
     let finishing = async {
