@@ -7,7 +7,8 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
-    Claimed, ConsumerView, Contents, Count, CursorRef, Delivered, Id, NamedCursorView, Outline, Pending, Position, ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms, Unsent, Usage,
+    Claimed, ConsumerView, Contents, Count, CursorRef, Delivered, Id, NamedCursorView, Outline, Pending, Position,
+    ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,14 +53,6 @@ pub enum Call {
     },
     /// From a leader to its followers, from storage level 5 on.
     Seen(Vec<ConsumerSeen>),
-}
-
-/// When a consumer last asked for messages and got none, in ms since 1970.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConsumerSeen {
-    pub cursor: CursorRef,
-    pub consumer: String,
-    pub at_ms: i64,
     /// As `Cursor`, behind a `Settle` of these receipts. Succeeds once both are committed. From storage level 5 on.
     AfterReceipts {
         name: String,
@@ -68,6 +61,14 @@ pub struct ConsumerSeen {
     },
     /// From storage level 5 on.
     Reader(ReaderCall),
+}
+
+/// When a consumer last asked for messages and got none, in ms since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerSeen {
+    pub cursor: CursorRef,
+    pub consumer: String,
+    pub at_ms: i64,
 }
 
 /// What only the readers of a stream need (ADR 029). They also answer the calls of a cursor.
@@ -376,6 +377,9 @@ pub enum Outcome {
     Usage(Report<Usage>),
     Pulled(Packed, Leased),
     Subjects(Report<SubjectCounts>),
+    /// The numbers of places.
+    Turns(Vec<u64>),
+    News(ReadersNews),
 }
 
 /// The subjects in a part of a span.
@@ -398,9 +402,6 @@ impl SubjectCount {
         self.count += other.count;
         self.last = self.last.max(other.last);
     }
-    /// The numbers of places.
-    Turns(Vec<u64>),
-    News(ReadersNews),
 }
 
 /// A page on its way.
@@ -437,6 +438,7 @@ impl Call {
                 (name, None)
             }
             Self::Cursor(name, call) | Self::AfterReceipts { name, call, .. } => (name, call.consumer()),
+            Self::Reader(ReaderCall::Open { name, .. }) => (name, None),
             _ => return false,
         };
         consumer.into_iter().chain([cursor]).any(|name| name.len() > model::limits::CURSOR_NAME_BYTES_MAX)

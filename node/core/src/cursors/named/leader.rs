@@ -3,8 +3,8 @@
 //! roster of readers.
 pub(in crate::cursors) mod cache;
 mod cursor;
-pub(in crate::cursors) mod index;
 mod idle;
+pub(in crate::cursors) mod index;
 pub(in crate::cursors) mod jobs;
 mod leases;
 mod line;
@@ -15,13 +15,13 @@ pub(in crate::cursors) mod maintenance;
 mod ordered;
 mod passing;
 mod read;
-mod receipts;
-mod sizes;
-pub(in crate::cursors) mod spent;
-mod shares;
 mod readers;
 mod reading;
+mod receipts;
 pub(in crate::cursors) mod roster;
+mod shares;
+mod sizes;
+pub(in crate::cursors) mod spent;
 mod takes;
 mod turns;
 mod upgrade;
@@ -148,8 +148,9 @@ impl Cursors {
             Call::Cursor(name, call) => return self.serve_consumer(handle, &name, call).await,
             Call::AfterReceipts { name, receipts, call } => {
                 // Both calls are queued before either commits, so they share an entry.
-                let settle = self.serve_cursor(handle, &name, CursorCall::Settle(receipts));
-                let (settled, served) = join(Box::pin(settle), Box::pin(self.serve_cursor(handle, &name, call))).await;
+                let settle = self.serve_consumer(handle, &name, CursorCall::Settle(receipts));
+                let (settled, served) =
+                    join(Box::pin(settle), Box::pin(self.serve_consumer(handle, &name, call))).await;
                 return settled.and(served);
             }
 

@@ -121,13 +121,16 @@ impl Cursors {
                 return Ok(None);
             }
 
-            CursorCall::Pull { .. } => return Err(PullError::Reconfigured.into()),
+            CursorCall::Pull { .. } | CursorCall::PullInLine { .. } | CursorCall::AwaitTurns { .. } => {
+                return Err(PullError::Reconfigured.into());
+            }
             CursorCall::Settle(_) | CursorCall::SettleGeneration { .. } => {
                 handle.with_reader(&which, LiveReader::note_use)?;
                 Outcome::Changed(0)
             }
-            CursorCall::GiveBack(_) | CursorCall::Revive(_) => Outcome::Changed(0),
+            CursorCall::GiveBack(_) | CursorCall::Revive(_) | CursorCall::Leave { .. } => Outcome::Changed(0),
             CursorCall::Take { .. }
+            | CursorCall::TakeInLine { .. }
             | CursorCall::Claim { .. }
             | CursorCall::Accept(_)
             | CursorCall::AddConsumer(_)
