@@ -16,7 +16,7 @@ use super::roster::{LiveReader, Selection};
 use super::{Result, WAIT, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
 use crate::cursors::{
-    ByteLimit, Cursors, Delivery, Handle, Leased, Page, PullError, RangeBound, ReadRange, StreamEntry, TakeRequest,
+    ByteLimit, Cursors, Delivery, Handle, Leased, Page, PullError, RangeBound, ReadRange, TakeRequest,
 };
 use crate::peer::streams::{CallError, CursorCall, Outcome, ReaderCall, ReaderNote, ReadersMark, ReadersNews};
 
@@ -248,17 +248,29 @@ impl Cursors {
         let mut unread = self.unread(handle, which).await?;
         let (offsets, looked_to) = self.first_unread(handle, &unread, take.count.clamp(1, PAGE_MAX)).await?;
         let Fetched { mut entries, stopped_at } = self.entries(&handle.local, &offsets, PAGE_BYTES).await?;
-        let fitting = fitting(&entries, fit);
-        if fitting == 0 && !entries.is_empty() {
+        unread.from = stopped_at.unwrap_or(looked_to);
+        let is_searching = entries.is_empty() && unread.from < seen.next;
+        let beyond = if is_searching { 1 } else { self.count_unread(handle, &unread).await? };
+
+        let total = beyond + entries.len() as u64;
+        let names = fit.overhead.saturating_sub(ByteLimit::DELIVERY_BYTES);
+        let mut deliveries = Vec::with_capacity(entries.len());
+        let mut bytes = 0;
+        for (entry, number) in entries.iter().zip(1..) {
+            let delivery = Delivery { count: 1, sequence: sent.sequence + number };
+            bytes += names + handle.delivery_size(entry, delivery, total - number, unread.selection.is_headers_only);
+            if bytes > fit.bytes && (fit.is_strict || number > 1) {
+                unread.from = entry.position.offset;
+                break;
+            }
+            deliveries.push(delivery);
+        }
+        if deliveries.is_empty() && !entries.is_empty() {
             return Err(PullError::TooLarge.into());
         }
-        unread.from = entries.get(fitting).map(|entry| entry.position.offset).or(stopped_at).unwrap_or(looked_to);
-        entries.truncate(fitting);
+        entries.truncate(deliveries.len());
+        let count = total - entries.len() as u64;
 
-        let is_searching = entries.is_empty() && unread.from < seen.next;
-        let count = if is_searching { 1 } else { self.count_unread(handle, &unread).await? };
-        let sequences = (sent.sequence + 1..).take(entries.len());
-        let deliveries = sequences.map(|sequence| Delivery { count: 1, sequence }).collect();
         handle.with_reader(which, |live| {
             live.skip_to(entries.first().map_or(unread.from, |first| first.position.offset));
             if planted::is(Bug::ReaderRunsAhead) {
@@ -375,15 +387,4 @@ impl Handle {
         let has_successor = self.confirmed(has_successor).await?;
         Ok(if has_successor { PullError::Reconfigured.into() } else { StreamRefusal::NoCursor.into() })
     }
-}
-
-/// How many of the first entries fit.
-fn fitting(entries: &[StreamEntry], fit: ByteLimit) -> usize {
-    let mut taken = 0;
-    let fitting = entries.iter().take_while(|StreamEntry { record, .. }| {
-        let body = record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
-        taken += fit.overhead + body + record.headers.bytes() + 2 * record.headers.len();
-        taken <= fit.bytes
-    });
-    fitting.count().max(if fit.is_strict { 0 } else { entries.len().min(1) })
 }

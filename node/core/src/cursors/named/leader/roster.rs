@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::stream::{Delivered, Reader, ReaderRef};
 use tokio::time::Instant;
 
+use super::sizes;
 use crate::peer::streams::ReaderNote;
 use crate::peer::subjects::Interest;
 
@@ -21,10 +22,11 @@ const LASTS_MAX: usize = 2 << 20;
 /// A new reader copies only its own part of the offers.
 pub(super) const OFFER_PARTS: u8 = 64;
 
-/// Which records a reader gets.
+/// Which records a reader gets, and how much of each.
 pub(super) struct Selection {
     pub(super) patterns: Vec<String>,
     pub(super) lasts_below: i64,
+    pub(super) is_headers_only: bool,
 }
 
 /// A pull whose gateway has yet to tell what it has sent.
@@ -72,8 +74,9 @@ impl LiveReader {
     pub(super) fn new(reader: &Reader, committed: Delivered, offer: Option<Interest>) -> Self {
         let patterns = reader.leases().map(|leases| leases.subjects.clone()).unwrap_or_default();
         let expires_ms = reader.leases().and_then(|leases| leases.expires_ms);
+        let is_headers_only = reader.leases().is_some_and(sizes::is_headers_only);
         Self {
-            selection: Arc::new(Selection { patterns, lasts_below: reader.lasts_below }),
+            selection: Arc::new(Selection { patterns, lasts_below: reader.lasts_below, is_headers_only }),
             sent: committed,
             committed,
             skipped_to: 0,

@@ -6,7 +6,7 @@ use model::stream::{CursorRef, Leases};
 
 use super::Result;
 use super::jobs::Waiting;
-use crate::cursors::{Handle, StreamEntry};
+use crate::cursors::{Delivery, Handle, StreamEntry};
 
 /// What a reply subject has besides its names and numbers, and the zeros that turn its time into nanoseconds.
 const REPLY_BYTES: usize = "$JS.ACK.".len() + "......".len() + "000000".len();
@@ -34,18 +34,29 @@ impl Handle {
                 let earlier = cursor.leased(offset).map(|(_, owner)| owner.deliveries);
                 unread = unread.saturating_sub(u64::from(earlier.is_none()));
 
-                let time_ms = entry.record.timestamp_ms.max(0).unsigned_abs();
-                let numbers = [earlier.unwrap_or(0) + 1, offset.unsigned_abs() + 1, sequence, time_ms, unread];
-                let reply = REPLY_BYTES + numbers.into_iter().map(digits).sum::<usize>();
-                let subject = entry.subject(&self.queue.name).len();
-                sizes.insert(offset, subject + reply + content_bytes(entry, is_headers_only));
+                let delivery = Delivery { count: earlier.unwrap_or(0) + 1, sequence };
+                sizes.insert(offset, self.delivery_size(entry, delivery, unread, is_headers_only));
             }
             sizes
         })
     }
+
+    /// Without the names of the stream and the consumer. `unread` messages follow this one.
+    pub(super) fn delivery_size(
+        &self,
+        entry: &StreamEntry,
+        delivery: Delivery,
+        unread: u64,
+        is_headers_only: bool,
+    ) -> usize {
+        let time_ms = entry.record.timestamp_ms.max(0).unsigned_abs();
+        let numbers = [delivery.count, entry.position.offset.unsigned_abs() + 1, delivery.sequence, time_ms, unread];
+        let reply = REPLY_BYTES + numbers.into_iter().map(digits).sum::<usize>();
+        entry.subject(&self.queue.name).len() + reply + content_bytes(entry, is_headers_only)
+    }
 }
 
-fn is_headers_only(leases: &Leases) -> bool {
+pub(super) fn is_headers_only(leases: &Leases) -> bool {
     let note: serde_json::Value = serde_json::from_str(&leases.protocol_config).unwrap_or_default();
     note.pointer("/config/headers_only").is_some()
 }
