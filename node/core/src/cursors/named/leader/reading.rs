@@ -205,8 +205,8 @@ impl Cursors {
         Ok(lasts as u64 + self.count_to_end(handle, &unread.selection.patterns, unread.rest()).await?)
     }
 
-    /// Counts the matching records from an offset on. A listing of keys ends at 0, so a record that is replaced during
-    /// the count has its successor counted.
+    /// Counts the matching records from an offset on; beyond a page of them, all records. A listing of keys ends at 0,
+    /// so a record that is replaced during the count has its successor counted.
     pub(super) async fn count_to_end(&self, handle: &Handle, patterns: &[String], mut from: i64) -> Result<u64> {
         for _ in 0..RECOUNTS_MAX {
             let present = |machine: &PartitionMachine, end: i64| {
@@ -218,7 +218,10 @@ impl Cursors {
                 return Ok(before);
             }
 
-            let count = self.count_matching(handle, patterns, from.max(extent.start)..extent.next).await?;
+            let found = self.matching(handle, patterns, from..extent.next, PAGE_MAX, false).await?;
+            let further =
+                self.count_matching(handle, if found.offsets.is_empty() { patterns } else { &[] }, found.rest);
+            let count = found.offsets.len() as u64 + further.await?;
             if count > 0 || handle.machine(|machine| present(machine, extent.next))? == before {
                 return Ok(count);
             }
@@ -309,7 +312,12 @@ impl Cursors {
         let (first, looked_to) = self.first_unread(handle, &unread, 1).await?;
         let from = first.first().copied().unwrap_or(looked_to);
         handle.with_reader(which, |live| live.skip_to(from))?;
-        view.unread = self.count_unread(handle, &Unread { from, ..unread }).await?;
+        let unread = Unread { from, ..unread };
+        view.unread = self.count_unread(handle, &unread).await?;
+        if view.unread > PAGE_MAX as u64 {
+            let rest = self.count_matching(handle, &unread.selection.patterns, unread.rest()..i64::MAX).await?;
+            view.unread = view.unread.min(unread.lasts().len() as u64 + rest).max(1);
+        }
         view.oldest = Some(from).filter(|_| view.unread > 0);
         Ok(view)
     }
