@@ -15,6 +15,8 @@ use crate::peer::streams::{ReaderNote, ReadersNews};
 
 /// How long an unused reader's position is kept for a new leader. It is committed well before.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The leader of a full log takes a reader for abandoned after a few of these, whenever it would expire.
+const NOTE_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
 /// What a gateway needs to know of a reader.
 #[derive(Clone, Debug)]
@@ -57,10 +59,11 @@ impl KnownReader {
     /// `None` for a named cursor.
     pub fn of(view: &NamedCursorView) -> Option<Self> {
         let leases = view.rules.leases.as_ref().filter(|_| view.leases.is_reader)?;
+        let expires = Duration::from_millis(leases.expires_ms.unwrap_or(i64::MAX).unsigned_abs());
         Some(Self {
             which: ReaderRef { name: view.name.clone(), generation: view.generation },
             patterns: if leases.subjects.is_empty() { vec![REST.to_owned()] } else { leases.subjects.clone() },
-            note_interval: Duration::from_millis(leases.expires_ms.unwrap_or(i64::MAX).unsigned_abs() / 4),
+            note_interval: NOTE_INTERVAL_MAX.min(expires / 4),
         })
     }
 }

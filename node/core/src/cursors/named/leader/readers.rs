@@ -24,7 +24,7 @@ const NAMED_MAX: usize = 4_096;
 const SENDING_TIMEOUT: Duration = Duration::from_millis(250);
 /// In a full log, so many readers give way at once that have had no subscriber for this long.
 const EVICTED_MAX: usize = 1_024;
-const ABANDONED_DELAY: Duration = Duration::from_secs(5);
+const ABANDONED_DELAY: Duration = Duration::from_secs(10);
 
 impl Handle {
     /// Each term begins with an empty roster. Never call this while the machine is read.
