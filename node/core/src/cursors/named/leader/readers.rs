@@ -21,7 +21,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// The readers that one command names, so that an entry stays small.
 const NAMED_MAX: usize = 4_096;
 /// How long a description waits for a page that is on its way.
-const SENDING_TIMEOUT: Duration = Duration::from_millis(250);
+const SENDING_TIMEOUT: Duration = Duration::from_secs(1);
 /// In a full log, so many readers give way at once that have had no subscriber for this long.
 const EVICTED_MAX: usize = 1_024;
 const ABANDONED_DELAY: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ impl Handle {
 
     /// Waits briefly until the gateway of a page that is on its way has told what it has sent.
     pub(super) async fn await_sent(&self, which: &ReaderRef) {
-        let token = || self.roster().live.get(which).and_then(|live| Some(live.hold.as_ref()?.token));
+        let token = || self.roster().live.get(which).and_then(|live| Some(live.held()?.token));
         let Some(held) = token() else { return };
         let released = async {
             loop {

@@ -41,7 +41,7 @@ pub(super) struct LiveReader {
     pub(super) committed: Delivered,
     /// No record for the reader lies between `sent` and this offset.
     skipped_to: i64,
-    pub(super) hold: Option<Hold>,
+    hold: Option<Hold>,
     /// The gateway of the last pull, and when that was, in ms since 1970.
     pub(super) puller: Option<(String, i64)>,
     /// When a message was last sent, in ms since 1970.
@@ -109,25 +109,24 @@ impl LiveReader {
             self.active_ms = Some(now_ms);
         }
         self.sent = self.sent.max(note.sent);
-        self.release(note.token);
+        self.hold.take_if(|hold| hold.token == note.token);
 
         self.is_waiting = note.is_waiting;
         self.used = self.used.max(Instant::now() + if note.is_waiting { WAITING_TIMEOUT } else { Duration::ZERO });
     }
 
+    pub(super) fn held(&self) -> Option<&Hold> {
+        self.hold.as_ref().filter(|hold| Instant::now() < hold.until)
+    }
+
     /// Returns false while another gateway's page is on its way. A gateway makes one pull of a reader at a time.
     pub(super) fn begin_pull(&mut self, token: u64, gateway: &str, now_ms: i64) -> bool {
-        let is_held = self.hold.as_ref().is_some_and(|hold| Instant::now() < hold.until);
-        if is_held && self.puller.as_ref().is_some_and(|(puller, _)| puller != gateway) {
+        if self.held().is_some() && self.puller.as_ref().is_some_and(|(puller, _)| puller != gateway) {
             return false;
         }
         self.hold = Some(Hold { token, until: Instant::now() + HOLD_TIMEOUT });
         self.puller = Some((gateway.to_owned(), now_ms));
         true
-    }
-
-    pub(super) fn release(&mut self, token: u64) {
-        self.hold.take_if(|hold| hold.token == token);
     }
 
     pub(super) fn expires_at(&self) -> Option<Instant> {
