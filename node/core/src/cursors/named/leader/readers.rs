@@ -18,6 +18,8 @@ use crate::peer::subjects::{Interest, PushConsumer, Role};
 
 /// What a reader repeats at most, if its gateway dies together with the leader.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two sweeps, or readers that expire one by one would each cost a look at all.
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The readers that one command names, so that an entry stays small.
 const NAMED_MAX: usize = 4_096;
 /// How long a description waits for a page that is on its way.
@@ -212,6 +214,7 @@ impl Handle {
                 None => {}
             }
         }
+        let next_at = next_at.max(now + SWEEP_INTERVAL_MIN);
         roster.sweep_at = Some(next_at);
         (expired, next_at)
     }
