@@ -27,6 +27,7 @@ pub enum Call {
     Trim(TrimRequest),
     Remove(Vec<Id>),
     SetLast(StreamCounters),
+    /// The parts of the response are the views of the readers, as lists in JSON.
     Cursors,
     Open {
         name: String,

@@ -34,9 +34,7 @@ use model::controller::topology::LogOperation;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{
-    Command, Ephemeral, Head, IdRefusal, NamedCursorView, Reply, Rules, StreamRefusal, UnmetCondition, Usage,
-};
+use model::stream::{Command, Ephemeral, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage};
 use tokio::time::timeout;
 
 use crate::cursors::{
@@ -148,9 +146,8 @@ impl Cursors {
             Call::Cursor(name, call) => return self.serve_consumer(handle, &name, call).await,
             Call::AfterReceipts { name, receipts, call } => {
                 // Both calls are queued before either commits, so they share an entry.
-                let settle = self.serve_consumer(handle, &name, CursorCall::Settle(receipts));
-                let (settled, served) =
-                    join(Box::pin(settle), Box::pin(self.serve_consumer(handle, &name, call))).await;
+                let settle = Box::pin(self.serve_consumer(handle, &name, CursorCall::Settle(receipts)));
+                let (settled, served) = join(settle, Box::pin(self.serve_consumer(handle, &name, call))).await;
                 return settled.and(served);
             }
 
@@ -167,10 +164,7 @@ impl Cursors {
                     let stream = machine.stream();
                     stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.extent())).collect()
                 });
-                let mut views: Vec<NamedCursorView> = views.await?;
-                views.extend(Box::pin(self.reader_views(handle)).await?);
-                views.sort_by(|one, other| one.name.cmp(&other.name));
-                Outcome::Cursors(Report(views))
+                return Ok((Outcome::Cursors(Report(views.await?)), Box::pin(self.reader_views(handle)).await?));
             }
             Call::Wait { cursor, seen } => {
                 cursor.iter().for_each(|name| handle.note_use(name, WAIT));

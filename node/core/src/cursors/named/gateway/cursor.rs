@@ -216,12 +216,21 @@ impl Cursors {
         self.change(&cursor.stream, cursor.call(CursorCall::RemoveConsumer(name.to_owned()))).await
     }
 
-    /// All cursors of a log, by name. The caller shows those that its client may see.
+    /// All cursors and readers of a log, by name. The caller shows those that its client may see.
     pub async fn cursors_of(
         &self,
         stream: &Permit<Describe, StreamHandle>,
     ) -> Result<Vec<NamedCursorView>, StreamError> {
-        self.views(stream, Call::Cursors).await
+        let (mut views, parts) = match self.call(stream, Call::Cursors).await? {
+            (Outcome::Cursors(views), parts) => (views.0, parts),
+            (other, _) => return Err(unexpected(&other)),
+        };
+        for part in parts {
+            let readers = serde_json::from_slice::<Vec<NamedCursorView>>(&part);
+            views.extend(readers.map_err(|error| StreamError::Unavailable(error.to_string()))?);
+        }
+        views.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(views)
     }
 
     pub async fn describe_cursor(

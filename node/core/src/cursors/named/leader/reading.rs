@@ -322,7 +322,8 @@ impl Cursors {
         Ok(view)
     }
 
-    pub(super) async fn reader_views(&self, handle: &Handle) -> Result<Vec<NamedCursorView>> {
+    /// As the parts of a response, since its head has no room for all readers that a log may have.
+    pub(super) async fn reader_views(&self, handle: &Handle) -> Result<Vec<Bytes>> {
         let all: Vec<ReaderRef> =
             handle.machine(|machine| machine.stream().readers().map(|(reader, _)| reader.which()).collect())?;
         let until = Instant::now() + COUNTING_TIMEOUT;
@@ -335,7 +336,8 @@ impl Cursors {
             }
             tokio::task::coop::consume_budget().await;
         }
-        Ok(views)
+        let part = |some| serde_json::to_vec(some).map(Bytes::from).map_err(|_| CallError::Retry);
+        views.chunks(PAGE_MAX).map(part).collect()
     }
 
     /// The first offsets from `from` on that the reader of this name has yet to get; `None` if there is no such reader.
