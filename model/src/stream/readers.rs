@@ -42,7 +42,9 @@ impl StreamState {
     /// The reader as a cursor at this position. Its count of unread messages ignores its filter.
     pub fn reader_view(&self, reader: &Reader, delivered: Delivered, extent: Extent) -> NamedCursorView {
         let from = delivered.next.clamp(extent.start, extent.next);
-        let lost = if self.limits.can_lose() { (extent.start - delivered.next).max(0) as u64 } else { 0 };
+        // A position stays at the last match, so with a filter the trimmed records behind it may all be others'.
+        let wants_all = reader.leases().is_none_or(|leases| leases.subjects.is_empty());
+        let lost = if wants_all && self.limits.can_lose() { (extent.start - delivered.next).max(0) as u64 } else { 0 };
         NamedCursorView {
             name: reader.name.clone(),
             generation: reader.generation,
