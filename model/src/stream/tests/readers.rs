@@ -68,3 +68,15 @@ fn a_stream_that_turns_to_interest_keeps_what_its_readers_have_yet_to_get() {
     assert_eq!(log.machine.stream().consumer_count(), 1);
     log.assert_restores();
 }
+
+#[test]
+fn trimmed_records_count_as_lost_only_to_a_reader_that_wants_them_all() {
+    let mut log = upgraded();
+    open_reader(&mut log, "all", Leases::default()).unwrap();
+    open_reader(&mut log, "some", Leases { subjects: vec!["rare".to_owned()], ..Leases::default() }).unwrap();
+    log.run(Command::Trim { before: 3 }).unwrap();
+
+    let stream = log.machine.stream();
+    let views = stream.readers().map(|(reader, at)| stream.reader_view(reader, at, log.machine.extent()));
+    assert_eq!(views.map(|view| view.progress.lost).collect::<Vec<_>>(), [3, 0]);
+}
