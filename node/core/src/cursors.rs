@@ -18,7 +18,6 @@ mod usage;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -94,9 +93,7 @@ struct Inner {
     links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
     leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
     times: Mutex<named::report::Times>,
-    /// The places in all windows of order by key, and the further ones for delayed messages.
-    keys_known: Arc<AtomicUsize>,
-    keys_exempt: Arc<AtomicUsize>,
+    key_places: keys::KeyPlaces,
     lines: named::gateway::lines::Lines,
     watched: named::gateway::readers::WatchedLogs,
     blocked: usage::BlockedReads,
@@ -125,8 +122,7 @@ impl Cursors {
             session: rand::random(),
             links: Mutex::default(),
             leaders: Mutex::default(),
-            keys_known: Arc::default(),
-            keys_exempt: Arc::default(),
+            key_places: keys::KeyPlaces::default(),
             times: Mutex::default(),
             lines: named::gateway::lines::Lines::default(),
             watched: named::gateway::readers::WatchedLogs::default(),

@@ -27,6 +27,13 @@ use crate::peer::tools::HotKey;
 /// The least time between two counts of a full window's keys, since a count looks at every place.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The places in all windows of a node, and the further ones for delayed messages.
+#[derive(Default)]
+pub(super) struct KeyPlaces {
+    known: Arc<AtomicUsize>,
+    exempt: Arc<AtomicUsize>,
+}
+
 /// One window's share of the node's budgets, and its entry among its log's full windows, until it is dropped.
 pub(super) struct Share {
     places: Portion,
@@ -96,8 +103,8 @@ impl Cursors {
     /// The share of a named cursor's window, or without `cursor` of the queue's.
     pub(super) fn key_share(&self, handle: &Handle, cursor: Option<CursorRef>) -> Share {
         Share {
-            places: Portion { all: self.0.keys_known.clone(), own: 0, max: KEY_WINDOWS_MAX },
-            exempt: Portion { all: self.0.keys_exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
+            places: Portion { all: self.0.key_places.known.clone(), own: 0, max: KEY_WINDOWS_MAX },
+            exempt: Portion { all: self.0.key_places.exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
             cursor,
             full_windows: handle.full_windows.clone(),
             hot_lines: Vec::new(),

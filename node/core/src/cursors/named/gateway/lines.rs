@@ -146,7 +146,7 @@ impl Cursors {
 
     /// How many consumers of this node wait for the cursor.
     pub fn waiting_for(&self, cursor: &NamedCursor) -> usize {
-        self.0.lines.with(cursor, |line| line.waiting().count())
+        self.0.lines.with(cursor, |line| line.waiting().count()) + self.0.watched.waiting(cursor)
     }
 
     /// Asks the leader for turns, for as long as a place waits.

@@ -128,7 +128,7 @@ impl Cursors {
             }
             CursorCall::SettleGeneration { generation, receipts } => {
                 handle.note_use(name, Duration::ZERO);
-                handle.settle(CursorRef { generation, ..which }, receipts).await.map(|_| Outcome::Changed(0))?
+                handle.acknowledge(CursorRef { generation, ..which }, receipts).await.map(|()| Outcome::Changed(0))?
             }
             CursorCall::GiveBack(unsent) => change(Change::GiveBack(unsent)).await?,
             CursorCall::Skip(ranges) => change(Change::Skip(ranges)).await?,

@@ -26,6 +26,7 @@ impl Cursors {
         windows: &mut Windows,
         which: CursorRef,
         takes: &mut [Waiting],
+        accepted: &[i64],
     ) -> Result<()> {
         let lines = &handle.of_named.lines;
         let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
@@ -41,8 +42,9 @@ impl Cursors {
                 Some(window) => ordered::free(window, cursor, machine, wanted).partition_point(|offset| *offset < end),
                 None => cursor.unread_before(end, machine.stream(), machine.extent()) as usize,
             };
-            let due = cursor.due(now_ms, machine.extent()).take(wanted).count();
-            Supply { count: due + unread.min(cursor.credit()), applied: machine.applied().0 }
+            let due = cursor.due(now_ms, machine.extent()).filter(|offset| accepted.binary_search(offset).is_err());
+            let count = due.take(wanted).count() + unread.min(cursor.credit_after(accepted));
+            Supply { count, applied: machine.applied().0 }
         })?;
 
         let (shares, has_places) =
