@@ -23,7 +23,7 @@ pub(super) struct Line {
 }
 
 struct Place {
-    /// `None` for a take that will not wait, which stands in line for one deal.
+    /// `None` for a take that will not wait. Any such take may use the place.
     ticket: Option<Ticket>,
     wanted: usize,
     share: usize,
@@ -96,7 +96,11 @@ impl Line {
             let share = std::mem::take(&mut place.share);
             shares[index] = share;
             place.wanted -= share;
-            place.wanted > 0 && place.ticket.is_some_and(|ticket| share == 0 || ticket.wants_rest)
+            match place.ticket {
+                Some(ticket) => place.wanted > 0 && (share == 0 || ticket.wants_rest),
+                // The take is repeated. At the back each time, it would never end while messages keep coming.
+                None => share == 0 && supply.count > 0,
+            }
         });
         shares
     }
@@ -253,6 +257,17 @@ mod tests {
         let takes = [None, None].map(|ticket| Demand { ticket, count: usize::MAX });
         assert_eq!(line.deal(&takes, Supply { count: 13, applied: 8 }, now), [5, 5]);
         assert_eq!(line.wanted(), 3);
+    }
+
+    #[test]
+    fn a_take_that_will_not_wait_ends_though_messages_keep_coming() {
+        let now = Instant::now();
+        let mut line = line_of([500; 3], now);
+        for gateway in 0..3 {
+            assert_eq!(take(&mut line, None, 1, 1, now), 0);
+            assert_eq!(take(&mut line, Some(ticket(gateway)), 500, 1, now), 1);
+        }
+        assert_eq!(take(&mut line, None, 1, 1, now), 1);
     }
 
     #[test]
