@@ -157,8 +157,8 @@ impl Line {
         numbers
     }
 
-    /// Keeps these places of a gateway, and adds the unknown ones. Returns whether the gateway has any place.
-    pub(super) fn renew(&mut self, gateway: u64, places: &[(Ticket, usize)], now: Instant) -> bool {
+    /// Keeps these places of a gateway, and adds the unknown ones.
+    pub(super) fn renew(&mut self, gateway: u64, places: &[(Ticket, usize)], now: Instant) {
         let mut unknown: BTreeMap<u64, &(Ticket, usize)> = places.iter().map(|one| (one.0.number, one)).collect();
         for place in &mut self.places {
             if place.number_at(gateway).is_some_and(|number| unknown.remove(&number).is_some()) {
@@ -166,6 +166,9 @@ impl Line {
             }
         }
         self.places.extend(unknown.into_values().map(|&(ticket, wanted)| Place::new(Some(ticket), wanted, now)));
+    }
+
+    pub(super) fn has_place_of(&self, gateway: u64) -> bool {
         self.places.iter().any(|place| place.number_at(gateway).is_some())
     }
 
@@ -211,7 +214,7 @@ mod tests {
     fn line_of(wanted: [usize; 3], now: Instant) -> Line {
         let mut line = Line::default();
         for (gateway, count) in (0..).zip(wanted) {
-            assert!(line.renew(gateway, &[(ticket(gateway), count)], now));
+            line.renew(gateway, &[(ticket(gateway), count)], now);
         }
         line
     }
@@ -291,10 +294,10 @@ mod tests {
         line.renew(0, &[(Ticket { number: 2, ..ticket(0) }, 1)], now);
         line.call_first(now);
         line.lapse(now + TURN_TIMEOUT);
-        assert!(!line.renew(0, &[], now));
+        assert!(!line.has_place_of(0));
 
         line.renew(1, &[(ticket(1), 1)], now + TURN_TIMEOUT);
         line.lapse(now + PLACE_TIMEOUT);
-        assert!(line.renew(1, &[], now) && !line.renew(2, &[], now));
+        assert!(line.has_place_of(1) && !line.has_place_of(2));
     }
 }

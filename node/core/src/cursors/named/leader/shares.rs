@@ -49,7 +49,7 @@ impl Cursors {
 
         let (shares, has_places) =
             lines.with(which, |line| (line.deal(&demands, supply, Instant::now()), !line.is_empty()));
-        if has_places {
+        if has_places || of_line > 0 {
             lines.changes.send_replace(());
         }
         // Without a supply the plan still looks, since the filter may be unable to go on.
@@ -73,24 +73,23 @@ impl Cursors {
         let mut news = handle.local.news();
         let mut changes = lines.changes.subscribe();
         let until = Instant::now() + WAIT;
-        if !lines.with(which, |line| line.renew(gateway, &places, Instant::now())) {
-            return Ok(Outcome::Turns(Vec::new()));
-        }
+        lines.with(which, |line| line.renew(gateway, &places, Instant::now()));
 
         while handle.is_open() {
             let now = Instant::now();
             let now_ms = self.clock().wall_ms();
             let (due, unread_at) = handle
                 .named(which, |cursor, machine| (until_due(cursor, machine, now_ms), unread_at(cursor, machine)))?;
-            let (turns, lapse) = lines.with(which, |line| {
+            let (turns, has_place, lapse) = lines.with(which, |line| {
                 line.lapse(now);
                 let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| line.is_behind(at, now));
                 if has_news && line.call_first(now) {
                     lines.changes.send_replace(());
                 }
-                (line.tell(gateway), line.next_lapse())
+                (line.tell(gateway), line.has_place_of(gateway), line.next_lapse())
             });
-            if !turns.is_empty() || now >= until {
+            // A gateway without a place may have waiters that the line has lost, and names them in its next call.
+            if !turns.is_empty() || !has_place || now >= until {
                 return Ok(Outcome::Turns(turns));
             }
 
