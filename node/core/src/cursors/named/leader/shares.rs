@@ -19,7 +19,8 @@ use crate::peer::streams::{CallError, Outcome, Ticket};
 const COUNTED_MAX: usize = 16 * PAGE_MAX;
 
 impl Cursors {
-    /// Lowers the share of each take to what the cursor's line leaves for it.
+    /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
+    /// to deal, and the takes keep their counts.
     pub(super) fn share_out(
         &self,
         handle: &Handle,
@@ -27,7 +28,7 @@ impl Cursors {
         which: CursorRef,
         takes: &mut [Waiting],
         accepted: &[i64],
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let lines = &handle.of_named.lines;
         let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
         let of_line = lines.with(which, |line| line.wanted());
@@ -59,7 +60,7 @@ impl Cursors {
                 take.share = share;
             }
         }
-        Ok(())
+        Ok(supply.count > 0)
     }
 
     pub(super) async fn await_turns(
@@ -107,6 +108,15 @@ impl Cursors {
 }
 
 impl Handle {
+    /// Removes the place of a take that has found enough without a deal. Its gateway would not give the place up.
+    pub(super) fn note_undealt(&self, which: CursorRef, waiting: &Waiting, taken: usize) {
+        if let Some(ticket) = waiting.ticket
+            && taken >= if ticket.wants_rest { waiting.share } else { 1 }
+        {
+            self.leave_line(which, ticket.gateway, &[ticket.number]);
+        }
+    }
+
     pub(super) fn leave_line(&self, which: CursorRef, gateway: u64, numbers: &[u64]) -> Outcome {
         self.of_named.lines.with(which, |line| line.leave(gateway, numbers));
         self.of_named.lines.changes.send_replace(());

@@ -148,7 +148,7 @@ impl Cursors {
         let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
         let seen = handle.machine(seen)?;
         self.read_ahead(handle, windows, which, count).await?;
-        self.share_out(handle, windows, which, &mut takes, accepted)?;
+        let is_dealt = self.share_out(handle, windows, which, &mut takes, accepted)?;
         // One message beyond the shares shows whether more are left.
         let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
         let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted).await?;
@@ -183,6 +183,9 @@ impl Cursors {
             {
                 let _gone = waiting.responder.send(Err(PullError::TooLarge.into()));
                 continue;
+            }
+            if !is_dealt {
+                handle.note_undealt(which, &waiting, entries.len());
             }
             let is_known =
                 |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
