@@ -78,8 +78,10 @@ async fn deliver(
     consumer: &Consumer,
     subscriber: &Subscriber,
 ) -> std::result::Result<(), StreamError> {
-    let count = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
+    let count_max = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
     let place = flow.client.cursors().line_place(&flow.cursor, true);
+    // Without shares a member takes one message at first, so that the others get some.
+    let mut count = if subscriber.group.is_some() && !place.gets_shares() { 1 } else { count_max };
     let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
@@ -89,6 +91,7 @@ async fn deliver(
             round => round?,
         };
 
+        count = (count + round.messages).min(count_max);
         unasked_bytes += round.bytes;
         if consumer.config.push.flow_control && unasked_bytes >= WINDOW_BYTES {
             if std::mem::replace(&mut has_asked, true) {

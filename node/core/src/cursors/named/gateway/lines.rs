@@ -86,9 +86,16 @@ impl Line {
 }
 
 impl LinePlace {
+    /// Whether the leader shares messages among the places of all nodes. Otherwise the fastest take wins.
+    pub fn gets_shares(&self) -> bool {
+        self.cursors.image.borrow().require(Level::V5).is_ok()
+    }
+
     /// The ticket for a take of `count` messages, which uses the turn. `None` if the leader may know no line.
     pub(super) fn begin_take(&self, count: usize) -> Option<Ticket> {
-        self.cursors.image.borrow().require(Level::V5).ok()?;
+        if !self.gets_shares() {
+            return None;
+        }
         self.state.has_turn.send_replace(false);
         self.state.wanted.store(count.max(1), Ordering::Relaxed);
         Some(self.state.ticket)
@@ -130,7 +137,7 @@ impl Cursors {
         seen: ReadWatermark,
     ) -> Result<(), StreamError> {
         let mut has_turn = place.state.has_turn.subscribe();
-        if self.image.borrow().require(Level::V5).is_err() {
+        if !place.gets_shares() {
             let first = self.0.lines.with(&place.cursor, |line| line.first.clone());
             let _first = first.lock().await;
             return self.wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen }).await;
