@@ -295,7 +295,7 @@ impl<'a> Input<'a> {
         let (batch, carried) = self.acks.carried_by(client, &asked).unzip();
         let earlier = self.after_earlier().await;
         if let Some(batch) = batch {
-            self.begin_earlier(batch.bytes(), acks::send(client, batch)).await;
+            self.begin_acks(batch).await;
         }
         if let Some(places) = pull::admit(client, &asked) {
             self.begin(async move {
@@ -308,9 +308,13 @@ impl<'a> Input<'a> {
 
     async fn send_acks(&mut self) {
         while let Some(batch) = self.acks.pop() {
-            let held = self.hold(batch.bytes()).await;
-            self.begin_earlier(held, acks::send(self.client, batch));
+            self.begin_acks(batch).await;
         }
+    }
+
+    async fn begin_acks(&mut self, batch: acks::Batch) {
+        let held = self.hold(batch.bytes()).await;
+        self.begin_earlier(held, acks::send(self.client, batch));
     }
 
     async fn hold(&mut self, bytes: usize) -> Held {
