@@ -19,6 +19,7 @@ use super::consumer::Consumer;
 use super::failure::{Failure, Result};
 use super::flow::{Flow, Sent};
 use super::json;
+use super::source::{Demand, Source};
 
 /// Stands for a pull that never expires.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
@@ -206,10 +207,10 @@ async fn deliver(
     let until = at + expires.unwrap_or(FOR_EVER).saturating_sub(EARLY);
     let ends = |status: &str| Ok(Some(status.to_owned()));
     let may_wait = !request.no_wait || expires.is_some();
-    let place = flow.client.cursors().line_place(&flow.cursor, !request.no_wait);
+    let source = Source::new(flow, consumer, !request.no_wait);
 
     while flow.is_wanted() {
-        let round = flow.round(consumer, left.messages, left.bytes, may_wait.then_some(&place)).await?;
+        let round = source.round(Demand { messages: left.messages, bytes: left.bytes, may_wait }).await?;
         left.messages = left.messages.saturating_sub(round.messages);
         left.bytes = left.bytes.map(|bytes| bytes.saturating_sub(round.bytes));
         if left.messages == 0 || left.bytes == Some(0) {
@@ -225,7 +226,7 @@ async fn deliver(
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
-            Some(seen) => match timeout_at(until, flow.news(consumer, &place, seen)).await {
+            Some(seen) => match timeout_at(until, source.news(seen)).await {
                 Ok(news) => news?,
                 Err(_) => return ends("408 Request Timeout"),
             },

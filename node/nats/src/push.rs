@@ -13,6 +13,7 @@ use super::client::Client;
 use super::consumer::Consumer;
 use super::failure::{Failure, Result};
 use super::flow::{Flow, Sent};
+use super::source::{Demand, Source};
 use super::subscriber::Subscriber;
 
 /// The most messages of one take. A member of a group takes few, so that a backlog is left for later members.
@@ -78,15 +79,13 @@ async fn deliver(
     consumer: &Consumer,
     subscriber: &Subscriber,
 ) -> std::result::Result<(), StreamError> {
-    let count_max = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
-    let place = flow.client.cursors().line_place(&flow.cursor, true);
-    // Without shares a member takes one message at first, so that the others get some.
-    let mut count = if subscriber.group.is_some() && !place.gets_shares() { 1 } else { count_max };
+    let count = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
+    let source = Source::new(flow, consumer, true);
     let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
     while flow.is_wanted() {
-        let round = match flow.round(consumer, count, None, Some(&place)).await {
+        let round = match source.round(Demand { messages: count, bytes: None, may_wait: true }).await {
             Err(StreamError::Unavailable(_)) => continue,
             round => round?,
         };
@@ -102,7 +101,7 @@ async fn deliver(
         }
         // A full take has left the line, and the next one joins it again.
         if let Some(seen) = round.drained.filter(|_| round.messages < count) {
-            flow.news(consumer, &place, seen).await?;
+            source.news(seen).await?;
         }
     }
     Ok(())

@@ -1,0 +1,92 @@
+//! Sends the messages of one page to a flow's inbox, in bursts. A burst needs one wait for space, one reading of the
+//! clock and one look for its receiver. Invariant: nothing is awaited within a burst, so that look stays fresh.
+use std::sync::Arc;
+
+use node_core::cursors::{Delivery, Leased, Page, PullError, StreamEntry, StreamError};
+use node_core::subjects::{Receiver, Recipients};
+use tokio::time::Instant;
+use wire::nats::Message;
+
+use super::consumer::Consumer;
+use super::flow::Flow;
+use super::headers::headers_of;
+use super::receipt::ReplySubjects;
+
+/// A burst ends after so many bytes, which fit many times between a client's free space and its cut-off.
+const BURST_BYTES: usize = 16 << 10;
+
+pub struct PageSender<'a> {
+    flow: &'a Flow<'a>,
+    is_headers_only: bool,
+    bytes_max: Option<usize>,
+    replies: ReplySubjects,
+    /// Without a sole receiver, each message of the burst is routed.
+    receiver: Option<Arc<dyn Receiver>>,
+    /// The messages that are sent, and their bytes.
+    pub messages: usize,
+    pub bytes: usize,
+}
+
+impl<'a> PageSender<'a> {
+    pub fn new(flow: &'a Flow<'a>, consumer: &Consumer, bytes_max: Option<usize>) -> Self {
+        let replies = ReplySubjects::new(&flow.stream_name(), &flow.cursor.name);
+        let is_headers_only = consumer.config.headers_only;
+        Self { flow, is_headers_only, bytes_max, replies, receiver: None, messages: 0, bytes: 0 }
+    }
+
+    /// Waits while the client is behind. `note_sent` gets the offset of each message that is sent. Fails at the first
+    /// message that is too large or reaches nobody, since a further take would get the same one.
+    pub async fn send(
+        &mut self,
+        page: &Page,
+        leased: &Leased,
+        mut note_sent: impl FnMut(i64, Delivery),
+    ) -> Result<(), StreamError> {
+        let flow = self.flow;
+        let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
+        let mut burst_end = 0;
+        for (entry, delivery) in page.entries.iter().zip(&leased.deliveries) {
+            if self.bytes >= burst_end {
+                flow.client.output.wait_for_space().await;
+                flow.sent.lock().at = Instant::now();
+                self.receiver = flow.client.session.sole_receiver(&flow.inbox, flow.cursor.stream.name());
+                burst_end = self.bytes + BURST_BYTES;
+            }
+
+            unread -= u64::from(delivery.count == 1);
+            self.send_one(entry, *delivery, unread)?;
+            note_sent(entry.position.offset, *delivery);
+        }
+        Ok(())
+    }
+
+    fn send_one(&mut self, entry: &StreamEntry, delivery: Delivery, unread: u64) -> Result<(), StreamError> {
+        let flow = self.flow;
+        let value = entry.record.value.as_deref().unwrap_or_default();
+        let subject = entry.subject(flow.cursor.stream.name());
+        let headers = headers_of(entry, &subject, &[]);
+        let (headers, payload) = match self.is_headers_only {
+            true => (headers.with("Nats-Msg-Size", value.len().to_string()), &[][..]),
+            false => (headers, value),
+        };
+        let reply = self.replies.of(entry, delivery, unread);
+        let message = Message { subject: &subject, reply, headers: &headers.build(), payload };
+
+        let bytes = self.bytes + message.bytes();
+        if self.bytes_max.is_some_and(|max| bytes > max) {
+            return Err(StreamError::NotPulled(PullError::TooLarge));
+        }
+        let is_received = match &self.receiver {
+            Some(receiver) => receiver.deliver(&message),
+            None => flow.send(message, Recipients::ReadersOf(flow.cursor.stream.name())),
+        };
+        if !is_received {
+            return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
+        }
+
+        flow.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
+        self.messages += 1;
+        self.bytes = bytes;
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! Takes a flow's messages from its consumer's named cursor or reader, a page in each round, and waits for more.
+//! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
+use model::stream::{LeaseVerdict, Receipt};
+use node_core::cursors::{
+    ByteLimit, Handover, KnownReader, LinePlace, PullError, ReadWatermark, SpentMessages, StreamError, TakeRequest,
+};
+use node_core::listening::MemoryPermit;
+use tokio::sync::SemaphorePermit;
+
+use super::burst::PageSender;
+use super::carried::Carried;
+use super::consumer::{AckPolicy, Consumer};
+use super::flow::Flow;
+use super::{info, json};
+
+/// The most bytes of one take.
+const TAKE_BYTES: usize = 1 << 20;
+
+pub struct Source<'a> {
+    flow: &'a Flow<'a>,
+    consumer: &'a Consumer,
+    kind: Kind<'a>,
+}
+
+enum Kind<'a> {
+    Cursor(LinePlace),
+    /// A reader has no line, and nothing to settle.
+    Reader(&'a KnownReader),
+}
+
+/// What a round asks for.
+#[derive(Clone, Copy)]
+pub struct Demand {
+    pub messages: usize,
+    pub bytes: Option<usize>,
+    /// Only a flow that will wait for more joins a cursor's line.
+    pub may_wait: bool,
+}
+
+/// What a round has sent.
+pub struct Round {
+    pub messages: usize,
+    pub bytes: usize,
+    /// Set if a further round would find nothing, until the consumer has news.
+    pub drained: Option<ReadWatermark>,
+}
+
+/// What a round holds of its connection and its node until its page is sent.
+struct Reserved<'a> {
+    _turn: Option<SemaphorePermit<'a>>,
+    _memory: MemoryPermit,
+    bytes: usize,
+}
+
+impl<'a> Source<'a> {
+    /// Unless the flow `wants_rest`, any message ends its wait.
+    pub fn new(flow: &'a Flow<'a>, consumer: &'a Consumer, wants_rest: bool) -> Self {
+        let kind = match &consumer.reader {
+            Some(reader) => Kind::Reader(reader),
+            None => Kind::Cursor(flow.client.cursors().line_place(&flow.cursor, wants_rest)),
+        };
+        Self { flow, consumer, kind }
+    }
+
+    /// Waits until a round may find more than the last one, or the flow is not wanted. Cancel safe.
+    pub async fn news(&self, seen: ReadWatermark) -> Result<(), StreamError> {
+        let flow = self.flow;
+        let permit = flow.permit(self.consumer)?;
+        let news = async {
+            match &self.kind {
+                Kind::Cursor(place) => flow.client.cursors().wait_turn(&permit, place, seen).await,
+                Kind::Reader(reader) => {
+                    flow.client.cursors().wait_reader(&permit, reader).await;
+                    Ok(())
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = flow.unwanted() => Ok(()),
+            forbidden = flow.client.session.access().revoked(|| flow.permit(self.consumer).map(drop)) => Err(forbidden),
+            news = news => news,
+        }
+    }
+
+    /// Takes one page, and sends it.
+    pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
+        match &self.kind {
+            Kind::Cursor(place) => self.take(demand.may_wait.then_some(place), demand).await,
+            Kind::Reader(reader) => Box::pin(self.read(reader, demand)).await,
+        }
+    }
+
+    async fn take(&self, place: Option<&LinePlace>, demand: Demand) -> Result<Round, StreamError> {
+        let Self { flow, consumer, .. } = *self;
+        let client = flow.client;
+        let reserved = self.reserve().await;
+        let (take, mut fit) = self.request(demand, reserved.bytes);
+        // The leader cuts the page exactly, since a message that is given back for its size would come out of order.
+        fit.is_strict = demand.bytes.is_some_and(|bytes| bytes <= reserved.bytes);
+
+        let permit = flow.permit(consumer)?;
+        let mut handover = self.handover();
+        let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
+        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
+        // Carried acknowledgements may free messages that only the next plan sees, as with order by key.
+        let has_carried = flow.carried.lock().note_committed();
+        let drained = (!has_carried && page.left == 0).then_some(page.seen);
+        if let Some((first, last)) = leased.deliveries.first().zip(leased.deliveries.last()) {
+            in_order.wait(first.sequence..=last.sequence).await;
+        }
+
+        let mut receipts = Vec::new();
+        let mut sender = PageSender::new(flow, consumer, None);
+        let sending = sender.send(&page, &leased, |offset, delivery| {
+            handover.note_sent(offset);
+            if consumer.config.acks.ack_policy == AckPolicy::None {
+                receipts.push(Receipt { offset, deliveries: delivery.count, verdict: LeaseVerdict::Accept });
+            }
+        });
+        let sent = sending.await;
+        if sent.is_ok() {
+            handover.note_all_sent();
+        }
+        drop((page, handover, in_order, reserved));
+
+        if consumer.yields_name {
+            // A durable consumer may have replaced this one while the client was behind.
+            Box::pin(client.cursors().settle_generation(&permit, consumer.generation, &receipts)).await?;
+        } else if !receipts.is_empty() {
+            client.cursors().settle_leases(&permit, &receipts).await?;
+        }
+        if !leased.dead.is_empty() {
+            let delivery_limit = json::limit(consumer.config.acks.max_deliver).unwrap_or(0);
+            let spent = SpentMessages { cursor: flow.cursor.clone(), offsets: leased.dead, delivery_limit };
+            client.session.advise(spent).await;
+        }
+        sent.map(|()| Round { messages: sender.messages, bytes: sender.bytes, drained })
+    }
+
+    /// The gateway cuts a reader's page to the demand's bytes, since the next round begins at the first unsent message.
+    async fn read(&self, reader: &KnownReader, demand: Demand) -> Result<Round, StreamError> {
+        let flow = self.flow;
+        let reserved = self.reserve().await;
+        let (take, fit) = self.request(demand, reserved.bytes);
+        let permit = flow.permit(self.consumer)?;
+        let (page, leased, pull) = flow.client.cursors().pull_reader(&permit, reader, take, fit).await?;
+
+        let mut sender = PageSender::new(flow, self.consumer, demand.bytes);
+        let sent = sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await;
+        let drained = match sent {
+            Ok(()) => (page.left == 0).then_some(page.seen),
+            Err(StreamError::NotPulled(PullError::TooLarge)) if sender.messages > 0 => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Round { messages: sender.messages, bytes: sender.bytes, drained })
+    }
+
+    async fn reserve(&self) -> Reserved<'a> {
+        let client = self.flow.client;
+        client.output.wait_for_space().await;
+        let turn = client.turns.acquire().await.ok();
+        let (memory, bytes) = client.shared.budget.fetch(TAKE_BYTES).await;
+        Reserved { _turn: turn, _memory: memory, bytes }
+    }
+
+    /// The limit lets the first message pass whatever its size.
+    fn request(&self, demand: Demand, reserved_bytes: usize) -> (TakeRequest, ByteLimit) {
+        let flow = self.flow;
+        let take = TakeRequest { consumer: info::node_name(flow.client.shared.node_id()), count: demand.messages };
+        let bytes = reserved_bytes.min(demand.bytes.unwrap_or(usize::MAX));
+        let overhead = ByteLimit::DELIVERY_BYTES + flow.stream_name().len() + flow.cursor.name.len();
+        (take, ByteLimit { bytes, overhead, is_strict: false })
+    }
+
+    /// Carries the pull's acknowledgements, unless an ephemeral consumer has taken their consumer's name.
+    fn handover(&self) -> Handover {
+        let mut carried = self.flow.carried.lock();
+        if self.consumer.ephemeral.is_some() {
+            *carried = Carried::default();
+        }
+        let mut handover = self.flow.client.cursors().handover();
+        handover.carry(carried.receipts.clone());
+        handover
+    }
+}
