@@ -1,11 +1,10 @@
 //! What a node does for its NATS clients as for those of the other doors. The clients block the test's own thread,
 //! and the nodes run on the runtime's others.
+mod bursts;
+mod carried;
 mod index;
 mod jobs;
 mod publishes;
-
-mod carried;
-
 mod readers;
 
 use std::time::Duration;
