@@ -122,20 +122,24 @@ impl Page {
     pub(super) fn pack(self) -> (Packed, Vec<Bytes>) {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut records = Vec::with_capacity(self.entries.len());
-        for StreamEntry { position, batch, .. } in self.entries {
+        let mut parsed = Vec::with_capacity(self.entries.len());
+        for StreamEntry { position, record, batch } in self.entries {
             if parts.last().is_none_or(|last| last.as_ptr() != batch.as_ptr()) {
                 parts.push(batch);
             }
             records.push((position, parts.len() as u32 - 1));
+            parsed.push(record);
         }
-        (Packed { records, rest: self.rest, left: self.left, seen: self.seen }, parts)
+        (Packed { records, rest: self.rest, left: self.left, seen: self.seen, parsed }, parts)
     }
 
     pub(super) fn unpack(packed: Packed, parts: &[Bytes]) -> Self {
         let mut unpacker = Unpacker::default();
+        let mut parsed = packed.parsed.into_iter();
         let entries = packed.records.into_iter().filter_map(|(position, part)| {
             let batch = parts.get(part as usize)?.clone();
-            Some(StreamEntry { position, record: unpacker.record(&batch, position.offset)?, batch })
+            let record = parsed.next().or_else(|| unpacker.record(&batch, position.offset))?;
+            Some(StreamEntry { position, record, batch })
         });
         Self { entries: entries.collect(), rest: packed.rest, left: packed.left, seen: packed.seen }
     }

@@ -144,7 +144,7 @@ fn outcomes() {
     check("17/stream-outcomes", |golden| {
         let stream =
             StreamView { start: 5, next: 301, length: 290, last: ID, last_removed: Id::ZERO, added: 301, cursors: 2 };
-        let page = || Packed { records: vec![(AT, 1)], rest: 301..400, left: 98, seen: SEEN };
+        let page = || Packed { records: vec![(AT, 1)], rest: 301..400, left: 98, seen: SEEN, parsed: Vec::new() };
         let usage =
             Usage { view: stream, version: 2, bytes: 300, keys: Some(5), first_ms: Some(5), last_ms: Some(NOW) };
         let leased = Leased { deliveries: vec![Delivery { count: 2, sequence: 302 }], unread: 98, dead: vec![5] };

@@ -11,6 +11,7 @@ use model::stream::{
     ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
+use wire::kafka::batch::Record;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
@@ -415,6 +416,9 @@ pub struct Packed {
     /// The most records among them.
     pub left: u64,
     pub seen: ReadWatermark,
+    /// The records as the leader has parsed them. They reach only a gateway on the leader's node.
+    #[serde(skip)]
+    pub parsed: Vec<Record>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
