@@ -2,7 +2,7 @@
 //! clock and one look for its receiver. Invariant: nothing is awaited within a burst, so that look stays fresh.
 use std::sync::Arc;
 
-use node_core::cursors::{Delivery, Leased, Page, PullError, StreamEntry, StreamError};
+use node_core::cursors::{Delivery, Leased, Page, StreamEntry, StreamError};
 use node_core::subjects::{Receiver, Recipients};
 use tokio::time::Instant;
 use wire::nats::Message;
@@ -18,7 +18,6 @@ const BURST_BYTES: usize = 16 << 10;
 pub struct PageSender<'a> {
     flow: &'a Flow<'a>,
     is_headers_only: bool,
-    bytes_max: Option<usize>,
     replies: ReplySubjects,
     /// Without a sole receiver, each message of the burst is routed.
     receiver: Option<Arc<dyn Receiver>>,
@@ -28,14 +27,14 @@ pub struct PageSender<'a> {
 }
 
 impl<'a> PageSender<'a> {
-    pub fn new(flow: &'a Flow<'a>, consumer: &Consumer, bytes_max: Option<usize>) -> Self {
+    pub fn new(flow: &'a Flow<'a>, consumer: &Consumer) -> Self {
         let replies = ReplySubjects::new(&flow.stream_name(), &flow.cursor.name);
         let is_headers_only = consumer.config.headers_only;
-        Self { flow, is_headers_only, bytes_max, replies, receiver: None, messages: 0, bytes: 0 }
+        Self { flow, is_headers_only, replies, receiver: None, messages: 0, bytes: 0 }
     }
 
     /// Waits while the client is behind. `note_sent` gets the offset of each message that is sent. Fails at the first
-    /// message that is too large or reaches nobody, since a further take would get the same one.
+    /// message that reaches nobody, since a further take would get the same one.
     pub async fn send(
         &mut self,
         page: &Page,
@@ -72,10 +71,6 @@ impl<'a> PageSender<'a> {
         let reply = self.replies.of(entry, delivery, unread);
         let message = Message { subject: &subject, reply, headers: &headers.build(), payload };
 
-        let bytes = self.bytes + message.bytes();
-        if self.bytes_max.is_some_and(|max| bytes > max) {
-            return Err(StreamError::NotPulled(PullError::TooLarge));
-        }
         let is_received = match &self.receiver {
             Some(receiver) => receiver.deliver(&message),
             None => flow.send(message, Recipients::ReadersOf(flow.cursor.stream.name())),
@@ -86,7 +81,7 @@ impl<'a> PageSender<'a> {
 
         flow.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
         self.messages += 1;
-        self.bytes = bytes;
+        self.bytes += message.bytes();
         Ok(())
     }
 }

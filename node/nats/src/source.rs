@@ -2,7 +2,7 @@
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::cursors::{
-    ByteLimit, Handover, KnownReader, LinePlace, PullError, ReadWatermark, SpentMessages, StreamError, TakeRequest,
+    ByteLimit, Handover, KnownReader, LinePlace, ReadWatermark, SpentMessages, StreamError, TakeRequest,
 };
 use node_core::listening::MemoryPermit;
 use tokio::sync::SemaphorePermit;
@@ -95,11 +95,9 @@ impl<'a> Source<'a> {
         let Self { flow, consumer, .. } = *self;
         let client = flow.client;
         let reserved = self.reserve().await;
-        let (take, mut fit) = self.request(demand, reserved.bytes);
-        // The leader cuts the page exactly, since a message that is given back for its size would come out of order.
-        fit.is_strict = demand.bytes.is_some_and(|bytes| bytes <= reserved.bytes);
-
+        let (take, fit) = self.request(demand, reserved.bytes);
         let permit = flow.permit(consumer)?;
+
         let mut handover = self.handover();
         let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
@@ -111,7 +109,7 @@ impl<'a> Source<'a> {
         }
 
         let mut receipts = Vec::new();
-        let mut sender = PageSender::new(flow, consumer, None);
+        let mut sender = PageSender::new(flow, consumer);
         let sending = sender.send(&page, &leased, |offset, delivery| {
             handover.note_sent(offset);
             if consumer.config.acks.ack_policy == AckPolicy::None {
@@ -138,7 +136,6 @@ impl<'a> Source<'a> {
         sent.map(|()| Round { messages: sender.messages, bytes: sender.bytes, drained })
     }
 
-    /// The gateway cuts a reader's page to the demand's bytes, since the next round begins at the first unsent message.
     async fn read(&self, reader: &KnownReader, demand: Demand) -> Result<Round, StreamError> {
         let flow = self.flow;
         let reserved = self.reserve().await;
@@ -146,13 +143,9 @@ impl<'a> Source<'a> {
         let permit = flow.permit(self.consumer)?;
         let (page, leased, pull) = flow.client.cursors().pull_reader(&permit, reader, take, fit).await?;
 
-        let mut sender = PageSender::new(flow, self.consumer, demand.bytes);
-        let sent = sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await;
-        let drained = match sent {
-            Ok(()) => (page.left == 0).then_some(page.seen),
-            Err(StreamError::NotPulled(PullError::TooLarge)) if sender.messages > 0 => None,
-            Err(error) => return Err(error),
-        };
+        let mut sender = PageSender::new(flow, self.consumer);
+        sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await?;
+        let drained = (page.left == 0).then_some(page.seen);
         Ok(Round { messages: sender.messages, bytes: sender.bytes, drained })
     }
 
@@ -164,13 +157,12 @@ impl<'a> Source<'a> {
         Reserved { _turn: turn, _memory: memory, bytes }
     }
 
-    /// The limit lets the first message pass whatever its size.
     fn request(&self, demand: Demand, reserved_bytes: usize) -> (TakeRequest, ByteLimit) {
         let flow = self.flow;
         let take = TakeRequest { consumer: info::node_name(flow.client.shared.node_id()), count: demand.messages };
-        let bytes = reserved_bytes.min(demand.bytes.unwrap_or(usize::MAX));
+        let strict = demand.bytes.filter(|bytes| *bytes <= reserved_bytes);
         let overhead = ByteLimit::DELIVERY_BYTES + flow.stream_name().len() + flow.cursor.name.len();
-        (take, ByteLimit { bytes, overhead, is_strict: false })
+        (take, ByteLimit { bytes: strict.unwrap_or(reserved_bytes), overhead, is_strict: strict.is_some() })
     }
 
     /// Carries the pull's acknowledgements, unless an ephemeral consumer has taken their consumer's name.
