@@ -79,8 +79,10 @@ async fn deliver(
     consumer: &Consumer,
     subscriber: &Subscriber,
 ) -> std::result::Result<(), StreamError> {
-    let count = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
+    let count_max = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
     let source = Source::new(flow, consumer, true);
+    // Without shares a member takes one message at first, so that the others get some.
+    let mut count = if subscriber.group.is_some() && !source.gets_shares() { 1 } else { count_max };
     let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;

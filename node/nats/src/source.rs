@@ -62,6 +62,11 @@ impl<'a> Source<'a> {
         Self { flow, consumer, kind }
     }
 
+    /// Whether the leader shares the messages among the flows of all nodes.
+    pub fn gets_shares(&self) -> bool {
+        matches!(&self.kind, Kind::Cursor(place) if place.gets_shares())
+    }
+
     /// Waits until a round may find more than the last one, or the flow is not wanted. Cancel safe.
     pub async fn news(&self, seen: ReadWatermark) -> Result<(), StreamError> {
         let flow = self.flow;
