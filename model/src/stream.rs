@@ -54,7 +54,7 @@ pub(crate) use interest::Audience;
 pub use key::{Key, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
 pub use owned_run::{OwnedRun, Owner, RunMember};
-pub use owners::{Consumer};
+pub use owners::Consumer;
 pub use reader::{Reader, ReaderCommand, ReaderRef};
 pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};

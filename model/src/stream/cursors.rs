@@ -7,7 +7,8 @@ use std::ops::RangeInclusive;
 use super::cursor::{Around, Identity};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
-    Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
+    Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row,
+    Start, StreamRefusal, StreamState, Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{AckSetRefusal, Ranges};

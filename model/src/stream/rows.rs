@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position, Progress, Reader, RecordSize, Run, StreamLimits, StreamState, Upgraded,
+    Block, Consumer, Cursor, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position, Progress,
+    Reader, RecordSize, Run, StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;

@@ -5,7 +5,10 @@ use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
-    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, IdRange, Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, OwnedRun, Owner, Part, Position, PositionRange, Progress, RangedTake, Reader, ReaderCommand, ReaderRef, Receipt, RecordSize, RetentionPolicy, Row, Rules, Run, RunMember, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
+    Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Delivered, Discard, Head, Id, IdRange,
+    Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline, OwnedRun, Owner, Part, Position,
+    PositionRange, Progress, RangedTake, Reader, ReaderCommand, ReaderRef, Receipt, RecordSize, RetentionPolicy, Row,
+    Rules, Run, RunMember, Start, StreamLimits, Take, Terms, Unsent, Upgraded, Value, When,
 };
 
 use super::cursors::PLACE;
