@@ -341,7 +341,9 @@ impl Owners {
     }
 
     pub(super) fn is_sound(&self) -> bool {
+        let ends = self.leased_runs(0).map(|run| run.last().offset);
         self.numbers.len() == self.consumers.len()
+            && ends.zip(self.leases.keys().skip(1)).all(|(last, next)| last < *next)
             && self.by_consumer.keys().all(|one| self.consumers.contains_key(one))
     }
 }

@@ -7,6 +7,7 @@ use super::{
     RetentionPolicy, StreamRefusal, Take,
 };
 use crate::cursor::ackset::{AckSetRefusal, Ranges};
+use crate::limits;
 
 impl PositionRange {
     fn at(self, place: u8) -> Option<Position> {
@@ -21,8 +22,9 @@ impl IdRange {
 }
 
 impl RangedTake {
+    /// A few bytes name many messages, so apply ignores those beyond a bound that no plan reaches.
     pub(super) fn count(&self) -> usize {
-        self.messages.iter().map(|range| usize::from(range.more) + 1).sum()
+        self.messages.iter().map(|range| usize::from(range.more) + 1).sum::<usize>().min(limits::CURSOR_SETTLE_MAX)
     }
 
     fn of(take: Take) -> Self {
@@ -38,9 +40,8 @@ impl RangedTake {
 
     pub(super) fn into_take(self) -> Take {
         let mut messages = Vec::with_capacity(self.count());
-        for range in self.messages {
-            messages.extend((0..=range.more).filter_map(|place| range.at(place)));
-        }
+        let named = self.messages.iter().flat_map(|range| (0..=range.more).filter_map(move |place| range.at(place)));
+        messages.extend(named.take(self.count()));
         Take { consumer: self.consumer, token: self.token, skipped: self.skipped, messages }
     }
 }

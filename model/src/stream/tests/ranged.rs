@@ -168,3 +168,53 @@ fn only_pending_messages_give_credit_back() {
         assert_eq!((cursor.credit(), cursor.credit_after(&[1, 2, 3, 7])), (0, freed));
     }
 }
+
+#[test]
+fn ranges_far_beyond_the_log_change_only_its_messages() {
+    let (mut log, which) = filled(RetentionPolicy::WorkQueue);
+    let range = |first| PositionRange { first, more: u8::MAX };
+    let mut messages = vec![range(Position { offset: i64::MAX, id: Id::MAX }), range(log.position(0))];
+    messages.resize(1_000, range(Position { offset: -300, id: Id::ZERO }));
+    let take = RangedTake { consumer: "a".to_owned(), token: 9, skipped: Ranges::default(), messages };
+    assert_eq!(take.clone().into_take().messages.len(), limits::CURSOR_SETTLE_MAX);
+    assert_eq!(log.change(which, Change::TakeRanges(take)), Ok(RECORDS as u64));
+    log.assert_restores();
+
+    assert_eq!(log.change(which, Change::AcceptIds(vec![IdRange { first: Id::MAX, more: u64::MAX }])), Ok(0));
+    log.change(which, Change::AcceptOffsets(Ranges::of([(1, i64::MAX)]))).unwrap();
+    assert_eq!(log.view(which).pending, 1);
+    log.assert_restores();
+}
+
+#[test]
+fn rows_whose_runs_overlap_are_refused() {
+    let (mut log, which) = filled(RetentionPolicy::Limits);
+    log.is_ranged = true;
+    log.take(which, "a", 4).unwrap();
+    let cursor = log.machine.stream().cursor_at(which).unwrap();
+    let (within, owner) = cursor.leased(2).unwrap();
+
+    for (id, offset, is_sound) in [(Id::MAX, 4, true), (Id::MAX, 2, false), (within, 4, false)] {
+        let value = Value::Leased(Owner { offset, ..owner }, cursor.lease(2).unwrap());
+        let mut restored = Restored::default();
+        log.machine.stream().rows().for_each(|row| restored.put(row));
+        restored.put(Row { key: Key::Cursor(which.number, Part::Owner(id)), value: Some(value) });
+        assert_eq!(restored.finish().is_ok(), is_sound);
+    }
+}
+
+#[test]
+fn a_hundred_thousand_pending_messages_have_a_row_for_each_run() {
+    let mut log = Log { is_ranged: true, ..Log::stream() };
+    let which = log.open("workers", leased(None)).unwrap();
+    for _ in 0..25 {
+        log.append(4_096);
+        assert_eq!(log.take(which, "a", 4_096), Ok(4_096));
+    }
+    assert!(log.machine.stream().rows().count() < 1_000);
+    log.assert_restores();
+
+    log.change(which, Change::AcceptOffsets(Ranges::of([(1, 102_399)]))).unwrap();
+    assert_eq!(log.view(which).pending, 2);
+    log.assert_restores();
+}
