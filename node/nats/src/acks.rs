@@ -1,6 +1,7 @@
 //! Acknowledgements. Those that arrive together for one consumer are settled together.
 //! Invariant: one with a reply subject is confirmed only after its commit.
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::subjects::ReplyInbox;
@@ -10,6 +11,9 @@ use super::carried::{Carried, CarriedCommit};
 use super::client::Client;
 use super::failure::Failure;
 use super::{pull, receipt};
+
+/// A worker's acknowledgements and its next pull arrive within this time, but in several reads.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// The acknowledgements that are read and not sent, by stream and consumer.
 #[derive(Default)]
@@ -21,6 +25,8 @@ pub struct Batch {
     names: String,
     receipts: Vec<Receipt>,
     confirmed_to: Vec<ReplyInbox>,
+    /// When the batch leaves at the latest.
+    due: Option<Instant>,
     /// Set if a pull carries the receipts.
     carried: Option<CarriedCommit>,
 }
@@ -35,6 +41,7 @@ impl Acks {
         }
         let batch = self.0.get_mut(names)?;
         batch.receipts.push(receipt);
+        batch.due.get_or_insert_with(|| Instant::now() + LINGER);
 
         match body.strip_prefix(b"+NXT") {
             Some(request) => return Some(pull::Asked::new(stream, consumer, request, inbox?)),
@@ -43,12 +50,21 @@ impl Acks {
         None
     }
 
-    /// Takes out the batch that this pull can carry. Any verdict but an acceptance must be committed before the pull's
-    /// plan, which would not see it.
+    pub fn due(&self) -> Option<Instant> {
+        self.0.values().filter_map(|batch| batch.due).min()
+    }
+
+    /// Whether the batches may wait for a pull to carry them. A pull that waits may need the room that they make.
+    pub fn may_linger(&self, client: &Client) -> bool {
+        self.due().is_some_and(|due| Instant::now() < due)
+            && client.waiting_pulls.receiver_count() == 0
+            && self.0.values().all(|batch| batch.confirmed_to.is_empty() && batch.can_be_carried(client))
+    }
+
+    /// Takes out the batch that this pull can carry.
     pub fn carried_by(&mut self, client: &Client, pull: &pull::Asked) -> Option<(Batch, Carried)> {
-        let only_accepts = |batch: &Batch| batch.receipts.iter().all(|receipt| receipt.verdict == LeaseVerdict::Accept);
         let names =
-            self.0.values().find(|batch| pull.can_carry(client, &batch.names) && only_accepts(batch))?.names.clone();
+            self.0.values().find(|batch| pull.is_for(&batch.names) && batch.can_be_carried(client))?.names.clone();
         let batch = self.0.remove(&names)?;
         let (carried, commit) = Carried::new(batch.receipts.clone());
         Some((Batch { carried: Some(commit), ..batch }, carried))
@@ -60,6 +76,15 @@ impl Acks {
 }
 
 impl Batch {
+    /// Any verdict but an acceptance must be committed before a pull's plan, which would not see it. A pull from an
+    /// ephemeral consumer may need less than the right to acknowledge.
+    fn can_be_carried(&self, client: &Client) -> bool {
+        let (stream, name) = self.names.split_once('.').unwrap_or_default();
+        let key = (stream.to_owned(), name.to_owned());
+        self.receipts.iter().all(|receipt| receipt.verdict == LeaseVerdict::Accept)
+            && client.consumers.lock().get(&key).is_some_and(|known| known.ephemeral.is_none())
+    }
+
     pub fn bytes(&self) -> usize {
         size_of_val(&self.receipts[..]) + self.confirmed_to.iter().map(|inbox| inbox.subject().len()).sum::<usize>()
     }
@@ -67,7 +92,7 @@ impl Batch {
 
 /// A failure leaves the messages pending, and a client that wants a confirmation without one.
 pub async fn send(client: &Client, batch: Batch) {
-    let Batch { names, receipts, confirmed_to, carried } = batch;
+    let Batch { names, receipts, confirmed_to, carried, .. } = batch;
     let (stream, name) = names.split_once('.').unwrap_or_default();
 
     let began = Instant::now();

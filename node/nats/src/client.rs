@@ -35,6 +35,8 @@ pub struct Client {
     pub order: SendOrder,
     /// The places for its pulls and pushes.
     pub flows: Arc<Semaphore>,
+    /// Each of its pulls that waits for messages has a receiver.
+    pub waiting_pulls: watch::Sender<()>,
     /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
     pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
     /// The streams that the client has published to, with the rules that each was read from.
@@ -53,6 +55,7 @@ impl Client {
             turns: Semaphore::new(TURNS_MAX),
             order: SendOrder::default(),
             flows: Arc::new(Semaphore::new(FLOWS_MAX)),
+            waiting_pulls: watch::Sender::new(()),
             consumers: Mutex::default(),
             streams: Mutex::default(),
             is_here: watch::Sender::new(true),

@@ -88,6 +88,7 @@ async fn converse(
             client.output.close();
         }
         client.is_here.send_replace(false);
+        input.send_acks().await;
         // A client that is sent away keeps its subscriptions until it has the answers of its jobs.
         (ended, Some(input.into_subscriptions()).filter(|_| !has_left))
     };

@@ -92,6 +92,10 @@ impl<'a> Input<'a> {
                     continue;
                 }
                 read = timeout_or_never(until, socket.read_buf(&mut bytes)) => read.ok_or(STALE)?.unwrap_or(0),
+                _ = timeout_or_never(self.acks.due(), std::future::pending::<()>()) => {
+                    self.send_acks().await;
+                    continue;
+                }
                 ping = pings.due() => {
                     self.client.output.put_line(ping.ok_or(STALE)?);
                     continue;
@@ -136,7 +140,9 @@ impl<'a> Input<'a> {
                 Err(error) => break Err(error.to_string()),
             }
         };
-        self.send_acks().await;
+        if taken < bytes.len() || !self.acks.may_linger(self.client) {
+            self.send_acks().await;
+        }
         ended
     }
 
@@ -306,7 +312,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    async fn send_acks(&mut self) {
+    pub async fn send_acks(&mut self) {
         while let Some(batch) = self.acks.pop() {
             self.begin_acks(batch).await;
         }

@@ -59,12 +59,9 @@ impl Asked {
         Self { stream: stream.to_owned(), consumer: consumer.to_owned(), inbox, request, at: Instant::now() }
     }
 
-    /// Whether the pull is for the consumer of these dotted names, and needs the right that acknowledging needs. A pull
-    /// from an ephemeral consumer may need less.
-    pub fn can_carry(&self, client: &Client, names: &str) -> bool {
-        let is_durable = |known: &Arc<Consumer>| known.ephemeral.is_none();
+    /// Whether the pull is for the consumer of these dotted names.
+    pub fn is_for(&self, names: &str) -> bool {
         names.split_once('.') == Some((self.stream.as_str(), self.consumer.as_str()))
-            && client.consumers.lock().get(&(self.stream.clone(), self.consumer.clone())).is_some_and(is_durable)
     }
 }
 
@@ -226,10 +223,13 @@ async fn deliver(
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
-            Some(seen) => match timeout_at(until, source.news(seen)).await {
-                Ok(news) => news?,
-                Err(_) => return ends("408 Request Timeout"),
-            },
+            Some(seen) => {
+                let _waits = flow.client.waiting_pulls.subscribe();
+                match timeout_at(until, source.news(seen)).await {
+                    Ok(news) => news?,
+                    Err(_) => return ends("408 Request Timeout"),
+                }
+            }
         }
     }
     Ok(None)

@@ -1,4 +1,4 @@
-//! Acknowledgements that arrive together with a pull.
+//! Acknowledgements that arrive with a pull, or just before it.
 use harness::nats::{Message, Nats};
 use node::access::Permit;
 use node::cursors::{RangeBound, ReadRange};
@@ -10,20 +10,19 @@ use crate::support::node::start_with_doors;
 
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
 
-/// Sends both in one write, and returns the pull's first response.
+/// Returns the pull's first response. The node reads the acknowledgement by itself, since it answers a PING between.
 fn ack_and_pull(client: &mut Nats, job: &Message, inbox: &str, request: &str) -> Message {
-    client.send(&format!("PUB {} 0\r\n\r\nPUB {NEXT} {inbox} {}\r\n{request}\r\n", job.reply, request.len()));
+    client.send(&format!("PUB {} 0\r\n\r\n", job.reply));
+    client.flush().unwrap();
+    client.send(&format!("PUB {NEXT} {inbox} {}\r\n{request}\r\n", request.len()));
     client.receive().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
-    const ROUNDS: usize = 20;
     let node = start_with_doors(Formats::OURS).await;
     let stream = create(node.rooms(), "jobs").await;
-    for _ in 0..=ROUNDS {
-        append(node.rooms(), &stream, "job").await;
-    }
+    append(node.rooms(), &stream, "job").await;
     let applied = async || {
         let first = ReadRange::tail(RangeBound::START, 1);
         node.rooms().queues.cursors().read(&Permit::node(stream.clone()), first).await.unwrap().seen.applied
@@ -35,17 +34,31 @@ async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
     let mut job = client.request(Message::new(NEXT, "1")).unwrap();
     let inbox = client.inbox();
 
-    let mut entries = Vec::new();
-    for _ in 0..ROUNDS {
+    // On a slow machine the pull may come too late, or an acknowledgement may be sent twice.
+    for round in 0.. {
+        assert!(round < 500, "each round has two entries");
+        append(node.rooms(), &stream, "job").await;
         let before = applied().await;
-        job = ack_and_pull(&mut client, &job, &inbox, r#"{"batch": 1, "no_wait": true}"#);
+        job = ack_and_pull(&mut client, &job, &inbox, r#"{"batch": 1, "expires": 30000000000}"#);
         assert_eq!(job.status(), "");
-        entries.push(applied().await - before);
+        if applied().await == before + 1 {
+            break;
+        }
     }
-    // On a slow machine an acknowledgement may be sent twice.
-    assert!(entries.contains(&1), "{entries:?}");
 
     // A pull that is refused loses no acknowledgement.
     assert!(ack_and_pull(&mut client, &job, &inbox, r#"{"group": "first"}"#).status().starts_with("400"));
     assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_ack_pending"], 0);
+
+    // Nor does a client that sends nothing more, or one that closes at once.
+    let mut other = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    for _ in 0..3 {
+        append(node.rooms(), &stream, "job").await;
+    }
+    let job = client.request(Message::new(NEXT, "1")).unwrap();
+    client.send(&format!("PUB {} 0\r\n\r\n", job.reply));
+    let job = other.request(Message::new(NEXT, "1")).unwrap();
+    other.send(&format!("PUB {} 0\r\n\r\n", job.reply));
+    drop(other);
+    assert!(client.request(Message::new(NEXT, "1")).unwrap().reply.starts_with("$JS.ACK.jobs.crew.1."));
 }
