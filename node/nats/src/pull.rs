@@ -215,6 +215,7 @@ async fn deliver(
         }
 
         let has_some = left.messages < request.batch.max(1) as usize;
+        let _while_it_waits = flow.client.waiting_pulls.subscribe();
         match round.drained {
             _ if Instant::now() >= until => return ends("408 Request Timeout"),
             None => {}
@@ -223,13 +224,10 @@ async fn deliver(
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
-            Some(seen) => {
-                let _waits = flow.client.waiting_pulls.subscribe();
-                match timeout_at(until, source.news(seen)).await {
-                    Ok(news) => news?,
-                    Err(_) => return ends("408 Request Timeout"),
-                }
-            }
+            Some(seen) => match timeout_at(until, source.news(seen)).await {
+                Ok(news) => news?,
+                Err(_) => return ends("408 Request Timeout"),
+            },
         }
     }
     Ok(None)
