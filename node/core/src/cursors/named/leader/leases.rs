@@ -160,50 +160,38 @@ impl Cursors {
     pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<NamedCursorView> {
         // A client waits for as many messages as it is told of, so none that is too old may count.
         let _or_later = Box::pin(self.trim_by_age(handle)).await;
-        // A cursor that is too full to skip must still be seen, and closed.
-        let filtered = self.apply_filter(handle, which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
-        let end = filtered.or_else(|error| {
-            let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
-            let is_known = |cursor: &Cursor, machine: &PartitionMachine| {
-                cursor.unread_before(filtered, machine.stream(), machine.extent()) > 0
-            };
-            if error != CallError::Retry || handle.named(which, is_known)? { Ok(i64::MAX) } else { Err(error) }
-        })?;
+        let outcome = self.apply_filter(handle, which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
+        let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
+        let known = handle
+            .named(which, |cursor, machine| cursor.unread_before(filtered, machine.stream(), machine.extent()))?;
 
-        let passing_max = self.passing_max(handle, which, end).await.unwrap_or(u64::MAX);
-
-        let mut view = handle.named(which, |cursor, machine| {
-            let view = cursor.view(machine.stream(), machine.extent());
-            let unread = cursor.unread_before(end, machine.stream(), machine.extent());
-            NamedCursorView { unread: unread.min(view.unread).min(passing_max), ..view }
-        })?;
-        if view.unread == 0 {
-            view.unread = Box::pin(self.unread_beyond(handle, which, end)).await?;
-        }
-        Ok(view)
-    }
-
-    /// Counts the unread messages behind the `end` that the filter has reached. They may have replaced earlier ones,
-    /// whose keys a listing would lack if it ended here.
-    async fn unread_beyond(&self, handle: &Handle, which: CursorRef, end: i64) -> Result<u64> {
-        let (first, patterns) = handle.named(which, |cursor, machine| {
-            let beyond = Extent { start: end.max(machine.log_start()), next: machine.next_offset() };
-            let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
-            (first, cursor.filter().to_vec())
-        })?;
-        let Some((from, _)) = first else { return Ok(0) };
-        self.count_to_end(handle, &patterns, from).await
-    }
-
-    /// The most unread messages below `end` that pass the cursor's filter. `None` if the filter has seen them all.
-    async fn passing_max(&self, handle: &Handle, which: CursorRef, end: i64) -> Option<u64> {
-        let filtered = handle.of_named.cache().filtered.get(&which).copied().filter(|filtered| *filtered < end)?;
-        let read = |cursor: &Cursor, machine: &PartitionMachine| {
-            (cursor.filter().to_vec(), cursor.unread_before(filtered, machine.stream(), machine.extent()))
+        let counting = Box::pin(self.unread_passing(handle, which, filtered));
+        let passing_max = match outcome {
+            // The cursor has no filter.
+            Ok(i64::MAX) => u64::MAX,
+            // An upper bound will not do while it is open whether any message passes.
+            Ok(_) if known == 0 => counting.await?,
+            Err(CallError::Retry) if known == 0 => return Err(CallError::Retry),
+            // A cursor that is too full to skip must still be seen, and closed.
+            _ => timeout(COUNT_TIMEOUT, counting).await.ok().and_then(Result::ok).unwrap_or(u64::MAX),
         };
-        let (patterns, known) = handle.named(which, read).ok()?;
-        let beyond = timeout(COUNT_TIMEOUT, self.count_matching(handle, &patterns, filtered..end)).await.ok()?;
-        Some(known + beyond.ok()?)
+        handle.named(which, |cursor, machine| {
+            let view = cursor.view(machine.stream(), machine.extent());
+            NamedCursorView { unread: view.unread.min(passing_max), ..view }
+        })
+    }
+
+    /// At most how many unread messages pass the cursor's filter, if all below `filtered` do. Counts to the log's end,
+    /// since new messages may have replaced earlier ones, whose keys a listing would lack if it ended here.
+    async fn unread_passing(&self, handle: &Handle, which: CursorRef, filtered: i64) -> Result<u64> {
+        let (known, first, patterns) = handle.named(which, |cursor, machine| {
+            let extent = machine.extent();
+            let beyond = Extent { start: filtered.max(extent.start), ..extent };
+            let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
+            (cursor.unread_before(filtered, machine.stream(), extent), first, cursor.filter().to_vec())
+        })?;
+        let Some((from, _)) = first else { return Ok(known) };
+        Ok(known + self.count_to_end(handle, &patterns, from).await?)
     }
 
     pub(super) async fn pull_here(
@@ -257,7 +245,7 @@ impl Cursors {
         })?;
         // A take that has left nothing ends a listing, or a busy writer would keep it going for ever.
         if leased.unread == 0 && page.left > 0 {
-            leased.unread = Box::pin(self.unread_beyond(handle, which, end)).await?;
+            leased.unread = Box::pin(self.unread_passing(handle, which, end)).await?;
         }
         let (packed, parts) = page.pack();
         Ok((Outcome::Pulled(packed, leased), parts))
