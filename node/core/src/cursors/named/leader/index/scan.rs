@@ -77,7 +77,7 @@ impl Cursors {
     /// The first batches of `span`, and the offset below which none is left out. They are decoded afterwards, because
     /// apply waits for a scan's visitor.
     async fn batches(&self, handle: &Handle, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
-        let applied = handle.machine(|machine| machine.applied().0)?;
+        let (applied, clean) = handle.machine(|machine| (machine.applied().0, *machine.clean()))?;
         let mut batches = Vec::new();
         let mut bytes = 0;
         let mut stopped_at = None;
@@ -98,8 +98,8 @@ impl Cursors {
             handle.local.remember(place.offset, place.index);
         }
 
-        // A snapshot that is installed meanwhile ends a scan early, and its moved records are still to come.
-        if stopped_at.is_none() && handle.machine(|machine| machine.clean().missing.is_some())? {
+        // A snapshot that is installed meanwhile ends a scan early. Its moved records are to come, or have just come.
+        if stopped_at.is_none() && (clean.missing.is_some() || handle.machine(|machine| *machine.clean())? != clean) {
             return Err(CallError::Retry);
         }
         Ok((batches, stopped_at.unwrap_or(span.end)))
