@@ -20,7 +20,7 @@ use crate::peer::streams::CallError;
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The end of the log is indexed once it has so many offsets, or so many bytes. Until then each search scans it.
-const TAIL_OFFSETS: i64 = 1_024;
+const TAIL_OFFSETS: i64 = 256;
 const TAIL_BYTES: u64 = 1 << 20;
 
 /// The work on one index. Each range holds the offsets that are left to do.
