@@ -55,9 +55,10 @@ impl Reading<'_> {
         self.bytes += batch.bytes.len();
         let left = &self.wanted[self.at..];
         let held = left.iter().take_while(|offset| **offset < batch.next_offset).count();
+        let is_next_far = left.get(held).is_some_and(|next| next - batch.next_offset > GAP_MAX);
         self.found.batches.push((&left[..held], batch));
         self.at += held;
-        if self.is_full() { Step::StopAfter } else { Step::Next }
+        if self.is_full() || is_next_far { Step::StopAfter } else { Step::Next }
     }
 
     /// The last wanted offset that a scan from `from` reaches without a wide gap.
