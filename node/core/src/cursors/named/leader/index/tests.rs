@@ -136,7 +136,7 @@ async fn the_index_answers_neither_for_another_replica_nor_beyond_its_reach() {
 fn rows_of_the_index() {
     let mut stored = rows::replace(301, &Subjects::new(), &vec![("orders.eu".to_owned(), vec![5, 299, 300])]);
     stored.push(rows::head(replica(1), 301));
-    check("5/subject-index", |golden| {
+    check("1/subject-index", |golden| {
         for (name, (key, value)) in ["Stretch", "Posting", "Head"].into_iter().zip(stored) {
             golden.bytes(&format!("{name}, key"), &storage::keys::derived(GROUP, &key));
             golden.bytes(name, &value.unwrap());
