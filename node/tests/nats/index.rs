@@ -1,11 +1,13 @@
 //! Searches by subject in a stream whose older part is indexed.
+use std::future::ready;
+
 use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::support::node::{Node, start_with_doors, until};
 
-/// More than a filter reads ahead. The first, the middle and the last message are rare ones.
+/// More than a stretch of the index holds. The first, the middle and the last message are rare ones.
 const MESSAGES: u64 = 6_001;
 
 /// Counts the rows of the index, its head included.
@@ -17,7 +19,8 @@ fn found(client: &mut Nats, request: &Value) -> Value {
     client.ask("STREAM.MSG.GET.events", request)["message"]["seq"].clone()
 }
 
-fn pending(client: &mut Nats, name: &str, filter: &str) -> Value {
+fn pending(client: &mut Nats, name: &str) -> Value {
+    let filter = format!("events.{name}.*");
     let config = json!({"config": {"durable_name": name, "ack_policy": "explicit", "filter_subject": filter}});
     client.ask(&format!("CONSUMER.CREATE.events.{name}"), &config)["num_pending"].clone()
 }
@@ -38,8 +41,10 @@ async fn search_an_indexed_stream(formats: Formats) {
     assert_eq!(found(&mut client, &json!({"seq": 2, "next_by_subj": "events.rare.*"})), 3_001);
     client.ask("STREAM.MSG.DELETE.events", &json!({"seq": MESSAGES}));
     assert_eq!(found(&mut client, &json!({"last_by_subj": "events.rare.one"})), 3_001);
-    assert_eq!(pending(&mut client, "rare", "events.rare.>"), 2);
-    assert_eq!(pending(&mut client, "common", "events.common.*"), MESSAGES - 3);
+    // A count that runs out of time is an upper bound.
+    for (name, count) in [("rare", 2), ("common", MESSAGES - 3)] {
+        until("the exact count", || ready((pending(&mut client, name) == count).then_some(()))).await;
+    }
 
     let state = client.ask("STREAM.INFO.events", &json!({"subjects_filter": "events.*.*"}))["state"].clone();
     assert_eq!(state["num_subjects"], 3);
