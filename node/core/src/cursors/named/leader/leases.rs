@@ -191,7 +191,10 @@ impl Cursors {
             (cursor.unread_before(filtered, machine.stream(), extent), first, cursor.filter().to_vec())
         })?;
         let Some((from, _)) = first else { return Ok(known) };
-        Ok(known + self.count_to_end(handle, &patterns, from).await?)
+        if known == 0 {
+            return self.count_to_end(handle, &patterns, from).await;
+        }
+        Ok(known + self.count_matching(handle, &patterns, from..i64::MAX).await?)
     }
 
     pub(super) async fn pull_here(
