@@ -8,6 +8,20 @@ const SHOWN: usize = 200;
 /// The Redis streams of client/redis_streams.py, and the offsets of the entries that it deletes with `XDEL`.
 const REDIS_STREAMS: [&str; 2] = ["redis-in-log", "redis-in-snapshot"];
 const DELETED_OFFSETS: [i64; 2] = [5, 6];
+/// The groups of those streams, and the entries that each has yet to read.
+const LAGS: [(&str, u64); 3] = [("behind", 6), ("limited", 4), ("workers", 3)];
+
+/// A page with the lags of its Redis groups. 0.2.0 gives nil for them, since deleted entries lie ahead.
+pub fn with_lags(mut page: Value) -> Value {
+    for stream in REDIS_STREAMS {
+        for (group, unread) in LAGS {
+            if let Some(lag @ Value::Null) = page.pointer_mut(&format!("/holds/redis/{stream}/groups/{group}/lag")) {
+                *lag = unread.into();
+            }
+        }
+    }
+    page
+}
 
 /// A reading without the records that `XDEL` has deleted. Kafka's clients read those until the log is rewritten, which
 /// a leader may do at any time.
@@ -43,8 +57,6 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
             }
         }
         _ if old == new => {}
-        // 0.2.0 gives no lag for a Redis group that has deleted entries ahead.
-        (Value::Null, Value::Number(_)) if path.contains("redis") && path.ends_with("/lag") => {}
         _ => found.push(format!("{path}: {}, now {}", short(old), short(new))),
     }
 }
