@@ -176,7 +176,8 @@ impl Cursors {
             return Ok(of_readers);
         }
 
-        let until_spent = self.retire_spent(handle).await?;
+        // A log that refuses this must still be trimmed.
+        let until_spent = self.retire_spent(handle).await.unwrap_or(REST);
         let mut pause = handle.expire(self.clock().wall_ms()).await?.min(self.trim_by_age(handle).await?);
 
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
