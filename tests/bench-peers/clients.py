@@ -51,6 +51,8 @@ class Cluster:
     needs_waitaof: bool = False
     # What Kafka's producer test has written for the consumer test, by the number of partitions.
     backlogs: dict[int, Backlog] = field(default_factory=dict)
+    # The streams that `nats bench` has filled for its consumers.
+    filled: set[str] = field(default_factory=set)
 
     def run(self, command: list[str], seconds: int) -> list[Line]:
         environment = {"FLOTILLA_ADMIN": self.admin} if self.admin else {}
@@ -76,13 +78,13 @@ def json_report(lines: list[Line]) -> Report:
     return {key: value for key, value in fields.items() if isinstance(value, (int, float))}
 
 
-def throughput(rate: float, first: Line, last: Line, messages: float) -> Report:
+def throughput(rate: float, first: Line, last: Line, messages: float, size: int = MESSAGE_BYTES) -> Report:
     """The report of a client that gives only a rate, and passed `messages` between two lines of its output."""
     if not messages:
         raise Stalled
     cpu_us = (last.cpu_seconds - first.cpu_seconds) / messages * 1e6
-    return {"records_per_s": rate, "mb_per_s": rate * MESSAGE_BYTES / 1e6, "cpu_us": cpu_us,
-            "cpu_s_per_gb": cpu_us / MESSAGE_BYTES * 1e3, "rss_mib_sum": last.rss_mib}
+    return {"records_per_s": rate, "mb_per_s": rate * size / 1e6, "cpu_us": cpu_us,
+            "cpu_s_per_gb": cpu_us / size * 1e3, "rss_mib_sum": last.rss_mib}
 
 
 def bench(cluster: Cluster, seconds: int, arguments: str) -> Report:

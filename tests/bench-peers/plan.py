@@ -5,7 +5,10 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import clients
+import nats_bench
+import programs
 from clients import Cluster, Report
+from nats_bench import SMALL_BYTES
 from systems import Flotilla, Kafka, Nats, Rabbit, System, Valkey
 
 # Runs against a cluster for some seconds.
@@ -118,6 +121,19 @@ NATS_LOADS = {f"JetStream, {name.replace('queue', 'stream')}": load for name, lo
     "core, two nodes, window 1": partial(clients.core, window=1, nodes=2),
 }
 
+NATS_BENCH_LOADS = {
+    "durable, consume, batches of 500": partial(nats_bench.durable, verb="consume", batch=500),
+    "durable, consume, batches of 500, 128 B": partial(nats_bench.durable, verb="consume", batch=500, size=SMALL_BYTES),
+    "durable, consume, batches of 10": partial(nats_bench.durable, verb="consume", batch=10),
+    "durable, fetch, batches of 500": partial(nats_bench.durable, verb="fetch", batch=500),
+    "durable, fetch, batches of 10": partial(nats_bench.durable, verb="fetch", batch=10),
+    "ordered consumer": nats_bench.ordered,
+    "ordered consumer, 128 B": partial(nats_bench.ordered, size=SMALL_BYTES),
+    "a bucket's gets, 8 clients": partial(nats_bench.gets, clients=8),
+    "publish, one subject": partial(nats_bench.publishes, subjects=1),
+    "publish, 100,000 subjects": partial(nats_bench.publishes, subjects=100_000),
+}
+
 KAFKA = Kafka("Apache Kafka, defaults")
 KAFKA_FLUSHING = Kafka("Apache Kafka, flush each batch", ("log.flush.interval.messages=1",))
 
@@ -148,6 +164,11 @@ TABLES = {
         systems=[Flotilla("nats"), Nats()],
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],
         loads=NATS_LOADS),
+    "nats-bench": Table(
+        systems=[Flotilla("nats"), Nats()],
+        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
+        loads=NATS_BENCH_LOADS,
+        extent=lambda seconds: f"of nats {programs.NATS_TOOL_VERSION} ran for at least {seconds} s"),
 }
 
 

@@ -17,17 +17,19 @@ CACHE = Path(os.environ.get("FLOTILLA_CACHE") or USER_CACHE / "flotilla")
 BUILT = CACHE / "peers"
 TARGET = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
 FLOTILLA = os.environ.get("FLOTILLA_BINARY") or f"{TARGET}/release/flotilla"
+NATS_TOOL_VERSION = "0.5.1"
 
 
 class Missing(Exception):
     """A program cannot be had on this machine."""
 
 
-def output(*command: str | Path, folder: Path | None = None) -> str:
+def output(*command: str | Path, folder: Path | None = None, **environment: str) -> str:
     """What a command prints."""
     name = os.path.basename(command[0])
     try:
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+        done = subprocess.run(command, cwd=folder, env=os.environ | environment, capture_output=True, text=True,
+                              check=False)
     except OSError as error:
         raise Missing(f"{name} does not run: {error.strerror}") from error
     if done.returncode != 0:
@@ -42,10 +44,23 @@ def installed(prefix: str, program: str) -> Path:
     return path
 
 
+def go_compiler() -> str:
+    """Where a machine has no Go, `deploy/bootstrap peers` installs one into the cache."""
+    return shutil.which("go") or str(installed("tools", "go"))
+
+
 @functools.cache
 def go(program: str, package: str = ".") -> Path:
-    output("go", "build", "-o", BUILT / program, package, folder=HERE / "publish")
+    output(go_compiler(), "build", "-o", BUILT / program, package, folder=HERE / "publish")
     return BUILT / program
+
+
+def nats() -> Path:
+    """NATS' command line. It is no tool of publish/go.mod, where its dependencies would set the peers' versions."""
+    folder = BUILT / f"nats-{NATS_TOOL_VERSION}"
+    if not (folder / "nats").exists():
+        output(go_compiler(), "install", f"github.com/nats-io/natscli/nats@v{NATS_TOOL_VERSION}", GOBIN=str(folder))
+    return folder / "nats"
 
 
 @functools.cache
