@@ -82,12 +82,19 @@ class Cluster:
         # The clock that clock_getcpuclockid(3) gives on Linux; /proc counts in steps of 10 ms.
         return sum(time.clock_gettime(~node["pid"] << 3 | 2) for node in self.nodes)
 
+    def is_idle(self) -> bool:
+        """Whether the nodes use less than a tenth of a core for a second."""
+        before = self.processor()
+        time.sleep(1)
+        return self.processor() - before < 0.1
+
     @contextmanager
-    def measure(self, operation: str, count: int) -> Iterator[None]:
+    def measure(self, operation: str, count: int, growth_max: float = GROWTH_MAX) -> Iterator[None]:
         """Notes the cost of an operation that the block does `count` times."""
         processor, wall = self.processor(), time.monotonic()
         yield
-        self.costs[operation] = Cost(1000 * (self.processor() - processor) / count, 1000 * (time.monotonic() - wall) / count)
+        processor, wall = self.processor() - processor, time.monotonic() - wall
+        self.costs[operation] = Cost(1000 * processor / count, 1000 * wall / count, growth_max)
 
 
 @contextmanager

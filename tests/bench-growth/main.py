@@ -42,6 +42,8 @@ CASES = {
     "stream-pending": Case(streams.pending, 100_000, doors=("redis",)),
     "subscriptions": Case(subjects.subscriptions, 100_000, nodes=3, doors=("nats",)),
     "bucket-keys": Case(subjects.bucket_keys, 100_000, doors=("nats",)),
+    "watchers": Case(subjects.watchers, 10_000, doors=("nats",)),
+    "look-ups": Case(subjects.look_ups, 1_000_000, doors=("nats",)),
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
@@ -94,7 +96,8 @@ def main() -> int:
         if not any(name.startswith(wanted) for name in CASES):
             parser.error(f"no case begins with '{wanted}'")
     chosen = [name for name in CASES if name.startswith(tuple(options.cases or CASES))]
-    print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails; of memory, above {backups.MEMORY_GROWTH_MAX}.")
+    print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails;")
+    print(f"of memory, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
     print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")

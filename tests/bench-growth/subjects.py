@@ -5,12 +5,14 @@ from collections.abc import Callable, Coroutine
 
 import nats
 
-from cluster import PATIENCE, Cluster
+from cluster import PATIENCE, Cluster, until
 
 # Operations that are measured beside what a case has made.
 ROUNDS = 200
 # Subscriptions of one connection, or puts in flight.
 PAGE = 1_000
+# An index finds a subject's messages, or its watchers, without a look at the others.
+LOOK_UP_GROWTH_MAX = 2
 
 
 def blocking(case: Callable[[Cluster, int], Coroutine[None, None, None]]) -> Callable[[Cluster, int], None]:
@@ -19,6 +21,11 @@ def blocking(case: Callable[[Cluster, int], Coroutine[None, None, None]]) -> Cal
 
 def pages(size: int) -> list[range]:
     return [range(start, min(start + PAGE, size)) for start in range(0, size, PAGE)]
+
+
+def expect(what: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise RuntimeError(f"{what} is {found} instead of {expected}")
 
 
 async def connect(cluster: Cluster, node: int = 0) -> nats.NATS:
@@ -73,10 +80,74 @@ async def bucket_keys(cluster: Cluster, size: int) -> None:
             await bucket.update(key, b"z", (await bucket.get(key)).revision)
     with cluster.measure("list keys", size):
         found = len(await bucket.keys())
-    if found != size:
-        raise RuntimeError(f"the bucket has {found} keys instead of {size}")
+    expect("the number of keys", found, size)
     with cluster.measure("purge a key", ROUNDS):
         for key in keys:
             await bucket.purge(key)
+
+    await client.close()
+
+
+@blocking
+async def watchers(cluster: Cluster, size: int) -> None:
+    """One key is written and seen by its watcher, beside `size` watchers of other keys."""
+    client = await connect(cluster)
+    bucket = await client.jetstream(timeout=PATIENCE).create_key_value(bucket="devices")
+    holders = [await connect(cluster) for _ in pages(size)]
+    with cluster.measure("watch", size):
+        for holder, page in zip(holders, pages(size)):
+            view = await holder.jetstream(timeout=PATIENCE).key_value("devices")
+            for number in page:
+                await view.watch(f"other.{number}")
+
+    watcher = await bucket.watch("mine")
+    # The first update of a watcher says that it has all present values.
+    await watcher.updates(PATIENCE)
+    with cluster.measure("watched put", ROUNDS, LOOK_UP_GROWTH_MAX):
+        for _ in range(ROUNDS):
+            revision = await bucket.put("mine", b"x")
+            expect("the watcher's revision", (await watcher.updates(PATIENCE)).revision, revision)
+
+    # Watchers that the node has dropped would cost nothing.
+    consumers = (await bucket.status()).stream_info.state.consumer_count
+    if consumers <= size:
+        raise RuntimeError(f"only {consumers} of {size + 1} watchers are left")
+
+    for each in [client, *holders]:
+        await each.close()
+
+
+@blocking
+async def look_ups(cluster: Cluster, size: int) -> None:
+    """Each look-up has a subject of its own, so that no cache helps, and a scan would pass all `size` messages."""
+    client = await connect(cluster)
+    jetstream = client.jetstream(timeout=PATIENCE)
+    await jetstream.add_stream(name="events", subjects=["events.>"])
+    for number in range(ROUNDS):
+        await jetstream.publish(f"events.early.{number}", b"x")
+    for page in pages(size):
+        # A subject has ten messages. The PubAck of a page's last message paces the others.
+        *others, last = (f"events.usual.{number % max(1, size // 10)}" for number in page)
+        for subject in others:
+            await client.publish(subject, b"x" * 100)
+        stored = await jetstream.publish(last, b"x" * 100)
+    expect("the last sequence", stored.seq, ROUNDS + size)
+    await asyncio.to_thread(until, "the store has finished its compactions", cluster.is_idle)
+
+    is_first = {"Nats-Expected-Last-Subject-Sequence": "0"}
+    with cluster.measure("new subject", ROUNDS, LOOK_UP_GROWTH_MAX):
+        for number in range(ROUNDS):
+            await jetstream.publish(f"events.late.{number}", b"x", headers=is_first)
+    with cluster.measure("last message", ROUNDS, LOOK_UP_GROWTH_MAX):
+        for number in range(ROUNDS):
+            message = await jetstream.get_last_msg("events", f"events.early.{number}")
+            expect("the sequence of the last message", message.seq, number + 1)
+    with cluster.measure("filter, fetch", ROUNDS, LOOK_UP_GROWTH_MAX):
+        for number in range(ROUNDS):
+            consumer = await jetstream.pull_subscribe(f"events.late.{number}", durable="brief", stream="events")
+            [fetched] = await consumer.fetch(1, PATIENCE)
+            expect("the fetched subject", fetched.subject, f"events.late.{number}")
+            await consumer.unsubscribe()
+            await jetstream.delete_consumer("events", "brief")
 
     await client.close()
