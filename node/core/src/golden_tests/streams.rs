@@ -2,13 +2,17 @@
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
-    Claimed, ConsumerConflict, ConsumerView, Contents, CursorRef, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView, NamedCursorView, Outline, Pending, Position, Progress, ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms,
+    Claimed, ConsumerConflict, ConsumerView, Contents, CursorRef, Delivered, Id, IdRefusal, LeaseVerdict, LeasesView,
+    NamedCursorView, Outline, Pending, Position, Progress, ReaderRef, Receipt, Rules, StreamRefusal, StreamView, Terms,
     UnmetCondition, Unsent, Usage,
 };
 
 use super::{check, pin, variants};
 use crate::peer::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, ReaderCall, ReaderNote, ReadersMark, ReadersNews, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, Ticket, TrimRequest, TrimStrategy,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery, Leased,
+    LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange, ReadWatermark, ReaderCall,
+    ReaderNote, ReadersMark, ReadersNews, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, Ticket,
+    TrimRequest, TrimStrategy,
 };
 
 const NOW: i64 = 1_700_000_000_000;
