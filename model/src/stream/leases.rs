@@ -110,6 +110,12 @@ impl Leases {
         self.expires_ms.is_some() && !serde_json::from_str(&self.protocol_config).is_ok_and(is_durable)
     }
 
+    /// Whether the consumer's deliveries leave out the payload. Apply never asks.
+    pub fn is_headers_only(&self) -> bool {
+        let note: serde_json::Value = serde_json::from_str(&self.protocol_config).unwrap_or_default();
+        note.pointer("/config/headers_only").is_some()
+    }
+
     pub(super) fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {
         let own = self.ack_wait_ms.get(deliveries.saturating_sub(1) as usize).or(self.ack_wait_ms.last());
         now_ms.saturating_add(own.copied().unwrap_or(i64::MAX))

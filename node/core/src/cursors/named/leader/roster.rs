@@ -7,7 +7,6 @@ use std::time::Duration;
 use model::stream::{Delivered, Reader, ReaderRef};
 use tokio::time::Instant;
 
-use super::sizes;
 use crate::peer::streams::ReaderNote;
 use crate::peer::subjects::Interest;
 
@@ -74,7 +73,7 @@ impl LiveReader {
     pub(super) fn new(reader: &Reader, committed: Delivered, offer: Option<Interest>) -> Self {
         let patterns = reader.leases().map(|leases| leases.subjects.clone()).unwrap_or_default();
         let expires_ms = reader.leases().and_then(|leases| leases.expires_ms);
-        let is_headers_only = reader.leases().is_some_and(sizes::is_headers_only);
+        let is_headers_only = reader.leases().is_some_and(|leases| leases.is_headers_only());
         Self {
             selection: Arc::new(Selection { patterns, lasts_below: reader.lasts_below, is_headers_only }),
             sent: committed,

@@ -26,7 +26,7 @@ impl Handle {
             return Ok(BTreeMap::new());
         }
         self.named(which, |cursor, machine| {
-            let is_headers_only = cursor.leases().is_some_and(is_headers_only);
+            let is_headers_only = cursor.leases().is_some_and(Leases::is_headers_only);
             let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.extent());
             let mut sizes = BTreeMap::new();
             for (entry, sequence) in entries.iter().zip(cursor.delivered().sequence + 1..) {
@@ -54,11 +54,6 @@ impl Handle {
         let reply = REPLY_BYTES + numbers.into_iter().map(digits).sum::<usize>();
         entry.subject(&self.queue.name).len() + reply + content_bytes(entry, is_headers_only)
     }
-}
-
-pub(super) fn is_headers_only(leases: &Leases) -> bool {
-    let note: serde_json::Value = serde_json::from_str(&leases.protocol_config).unwrap_or_default();
-    note.pointer("/config/headers_only").is_some()
 }
 
 /// The headers and the payload, or the header that stands for the payload.
