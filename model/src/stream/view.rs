@@ -73,7 +73,7 @@ pub struct LeasesView {
     pub delivered: Delivered,
     /// What was delivered before the oldest pending message.
     pub floor: Delivered,
-    /// Pending messages that were delivered more than once.
+    /// Pending messages that were delivered more than once, and still have their record.
     pub redelivered: u64,
     /// When a message was last delivered, in ms since 1970.
     pub active_ms: Option<i64>,
@@ -281,11 +281,11 @@ impl Cursor {
             dead_pending: counts.dead_pending,
             revivable: self.died.runs().map(count).sum::<u64>().saturating_sub(waiting),
             consumers: self.owners.consumers.len(),
-            leases: self.leases().map(|_| self.leases_view(extent)).unwrap_or_default(),
+            leases: self.leases().map(|_| self.leases_view(stream, extent)).unwrap_or_default(),
         }
     }
 
-    fn leases_view(&self, extent: Extent) -> LeasesView {
+    fn leases_view(&self, stream: &StreamState, extent: Extent) -> LeasesView {
         let delivered = Delivered { next: self.delivered.next.max(self.progress.sought), ..self.delivered };
         let oldest = self.owners.leased_from(extent.start).next().and_then(|offset| self.owners.leased(offset));
         let before =
@@ -294,7 +294,8 @@ impl Cursor {
         LeasesView {
             delivered,
             floor: before.unwrap_or(delivered),
-            redelivered: redelivered.map(|run| run.len() as u64).sum(),
+            redelivered: redelivered.flat_map(OwnedRun::messages).filter(|it| stream.has(it.offset, extent)).count()
+                as u64,
             active_ms: self.owners.consumers.values().filter_map(|consumer| consumer.active_ms).max(),
             is_reader: false,
         }

@@ -138,3 +138,16 @@ async fn deleted_messages_are_named_on_request() {
     assert_eq!(client.ask("STREAM.INFO.jobs", &json!({"deleted_details": true}))["state"]["deleted"], json!(deleted));
     assert_eq!(client.ask("STREAM.INFO.jobs", &json!({}))["state"].get("deleted"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_message_does_not_count_as_redelivered() {
+    let (_node, mut client) = start_with_jobs(2).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    let job = pull(&mut client, "crew", &json!(1));
+    settle(&mut client, &job, "-NAK");
+    assert_eq!(pull(&mut client, "crew", &json!(1)).body, "1");
+    assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_redelivered"], 1);
+
+    client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": 1}));
+    assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_redelivered"], 0);
+}
