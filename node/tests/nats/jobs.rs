@@ -151,3 +151,22 @@ async fn a_deleted_message_does_not_count_as_redelivered() {
     client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": 1}));
     assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_redelivered"], 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_work_queue_refuses_consumers_with_the_codes_of_nats() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    client.ask("STREAM.CREATE.work", &json!({"subjects": ["work"], "retention": "workqueue"}));
+    client.ask("CONSUMER.CREATE.work.crew", &json!({"config": {"durable_name": "crew", "ack_policy": "explicit"}}));
+
+    for (action, name, config, code) in [
+        ("create", "other", json!({"ack_policy": "none"}), 10084),
+        ("create", "other", json!({"ack_policy": "none", "deliver_subject": "out"}), 10098),
+        ("update", "other", json!({"ack_policy": "all"}), 10149),
+        ("update", "other", json!({"ack_policy": "explicit"}), 10149),
+        ("update", "crew", json!({"ack_policy": "all", "durable_name": "crew"}), 10012),
+    ] {
+        let body = json!({"action": action, "config": config}).to_string();
+        let answer = client.request(Message::new(&format!("$JS.API.CONSUMER.CREATE.work.{name}"), &body)).unwrap();
+        assert_eq!(answer.json()["error"]["err_code"], code, "{body}");
+    }
+}

@@ -46,26 +46,21 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
             "consumer create request did not match filtered subject from create subject",
         ));
     }
-    if !config.push.deliver_subject.is_empty() {
-        client.session.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
-            SubjectError::Forbidden(forbidden) => forbidden.into(),
-            refused => Failure::new(400, 10112, format!("invalid push consumer deliver subject: {refused}")),
-        })?;
-    }
 
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
-    if !is_reader(client, &cursor, &config, &of_stream) {
-        check_among_others(client, &cursor, &config, &of_stream).await?;
-    }
+    check_delivery(client, &config, &of_stream)?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
     let found = match finished_view(client, &seen).await {
         Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
         found => found,
     };
+    if matches!(found, Err(StreamError::Refused(StreamRefusal::NoCursor))) {
+        check_new(&action, &config, &of_stream)?;
+    }
+    if !is_reader(client, &cursor, &config, &of_stream) {
+        check_among_others(client, &cursor, &config, &of_stream).await?;
+    }
     let view = match found {
-        Err(StreamError::Refused(StreamRefusal::NoCursor)) if action == "update" => {
-            return Err(Failure::new(400, 10149, "consumer does not exist"));
-        }
         Err(StreamError::Refused(StreamRefusal::NoCursor)) => {
             match open(client, &cursor, &new, &of_stream).await {
                 // Workers that start side by side all create their consumer.
@@ -102,6 +97,34 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
     describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
+}
+
+/// Refuses a way of pushing or pulling that the client or the stream cannot have.
+fn check_delivery(client: &Client, config: &Config, stream: &stream::Config) -> Result<()> {
+    if !config.push.deliver_subject.is_empty() {
+        client.session.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
+            SubjectError::Forbidden(forbidden) => forbidden.into(),
+            refused => Failure::new(400, 10112, format!("invalid push consumer deliver subject: {refused}")),
+        })?;
+    } else if stream.retention == Retention::WorkQueue && config.acks.ack_policy == AckPolicy::None {
+        return Err(Failure::new(400, 10084, "consumer in pull mode requires explicit ack policy on workqueue stream"));
+    }
+    Ok(())
+}
+
+/// Refuses to create a consumer. The policies of one that exists cannot change.
+fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<()> {
+    let is_work_queue = stream.retention == Retention::WorkQueue;
+    if action == "update" {
+        return Err(Failure::new(400, 10149, "consumer does not exist"));
+    }
+    if is_work_queue && config.acks.ack_policy != AckPolicy::Explicit {
+        return Err(Failure::new(400, 10098, "workqueue stream requires explicit ack"));
+    }
+    if is_work_queue && config.start.deliver_policy != Deliver::All {
+        return Err(Failure::new(400, 10101, "consumer must be deliver all on workqueue stream"));
+    }
+    Ok(())
 }
 
 /// Waits while another request is between the steps of [`open`].
@@ -174,12 +197,6 @@ async fn check_among_others(
     let consumers_max = json::limit(stream.max_consumers);
     if !is_work_queue && consumers_max.is_none() {
         return Ok(());
-    }
-    if is_work_queue && config.acks.ack_policy != AckPolicy::Explicit {
-        return Err(Failure::new(400, 10098, "workqueue stream requires explicit ack"));
-    }
-    if is_work_queue && config.start.deliver_policy != Deliver::All {
-        return Err(Failure::new(400, 10101, "consumer must be deliver all on workqueue stream"));
     }
 
     let views = client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
