@@ -170,3 +170,14 @@ async fn a_work_queue_refuses_consumers_with_the_codes_of_nats() {
         assert_eq!(answer.json()["error"]["err_code"], code, "{body}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wildcard_does_not_bind_a_push_consumer() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    put_consumer(&mut client, "crew", json!({"deliver_subject": "out.crew"}));
+    for (pattern, is_bound) in [("out.*", false), ("out.crew", true)] {
+        client.subscribe(pattern);
+        client.flush().unwrap();
+        assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({})).get("push_bound").is_some(), is_bound);
+    }
+}

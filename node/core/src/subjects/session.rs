@@ -18,7 +18,7 @@ use wire::kafka::batch::Header;
 use wire::nats::{self, Message};
 
 use super::route::{Envelope, Route};
-use super::table::Local;
+use super::table::{Audience, Local};
 use super::{Receiver, RouteResult, Subjects};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, beyond_grant, on_topic_of};
 use crate::base::message::{Content, tabulate};
@@ -222,13 +222,23 @@ impl SubjectSession {
 
     /// Whether a subscription matches the subject: one of another node, or one of this node that may read it.
     pub fn is_heard(&self, subject: &str) -> bool {
-        let may_read = |local: &Local| self.subjects.may_read(local, &self.vhost, subject);
         let mut is_heard = false;
         self.subjects.0.state.read().table.each(&self.vhost, subject, |audience| {
-            let mut all = audience.groups.values().chain([&audience.subscribers]);
-            is_heard |= all.any(|members| !members.nodes.is_empty() || members.locals.values().any(may_read));
+            is_heard |= self.hears(audience, subject);
         });
         is_heard
+    }
+
+    /// As [`Self::is_heard`], but no wildcard counts, since none starts a push consumer.
+    pub fn is_heard_exactly(&self, subject: &str) -> bool {
+        let state = self.subjects.0.state.read();
+        state.table.exactly(&self.vhost, subject).is_some_and(|audience| self.hears(audience, subject))
+    }
+
+    fn hears(&self, audience: &Audience, subject: &str) -> bool {
+        let may_read = |local: &Local| self.subjects.may_read(local, &self.vhost, subject);
+        let mut all = audience.groups.values().chain([&audience.subscribers]);
+        all.any(|members| !members.nodes.is_empty() || members.locals.values().any(may_read))
     }
 
     pub fn inbox(&self, subject: &str) -> Result<ReplyInbox, SubjectError> {

@@ -141,6 +141,12 @@ impl Table {
         }
     }
 
+    /// The interests in exactly this pattern.
+    pub(super) fn exactly(&self, vhost: &str, pattern: &str) -> Option<&Audience> {
+        let mut words = [vhost].into_iter().chain(pattern.split('.'));
+        words.try_fold(&self.root, |branch, word| branch.next.get(word)).map(|branch| &branch.audience)
+    }
+
     /// The subscription of this node that matches the subject, unless any other does, or it is in a group.
     pub(super) fn sole_subscriber(&self, vhost: &str, subject: &str) -> Option<&Local> {
         let mut matching = 0;
@@ -195,9 +201,8 @@ impl Table {
     /// Who this node's members of a group are; `None` unless it has some, and all are users.
     pub(super) fn own_logins(&self, interest: &Interest) -> Option<BTreeSet<MemberLogin>> {
         let Role::Member(group) = &interest.role else { return None };
-        let mut words = [interest.vhost.as_str()].into_iter().chain(interest.subject.split('.'));
-        let branch = words.try_fold(&self.root, |branch, word| branch.next.get(word))?;
-        let members = branch.audience.groups.get(group).filter(|members| !members.locals.is_empty())?;
+        let audience = self.exactly(&interest.vhost, &interest.subject)?;
+        let members = audience.groups.get(group).filter(|members| !members.locals.is_empty())?;
 
         let login = |Local { caller, .. }: &Local| {
             Some(MemberLogin { user: caller.principal.user()?.to_owned(), address: caller.address.ip() })

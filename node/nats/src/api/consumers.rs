@@ -352,7 +352,7 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
     if view.leases.active_ms.is_some() {
         answer["delivered"]["last_active"] = json::time(view.leases.active_ms).into();
     }
-    if !config.push.deliver_subject.is_empty() && client.session.is_heard(&config.push.deliver_subject) {
+    if !config.push.deliver_subject.is_empty() && client.session.is_heard_exactly(&config.push.deliver_subject) {
         answer["push_bound"] = true.into();
     }
     if let Some(cluster) = cluster_of(client, &cursor.stream) {
