@@ -26,6 +26,9 @@ const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// Clients give up a moment after `expires`, and would take a later status for the end of their next pull.
 const EARLY: Duration = Duration::from_millis(2);
 const HEARTBEAT_NANOS_MIN: i64 = 10 * json::NANOS_PER_MS;
+/// The statuses that say what the pull has not got. Clients take that as leave to ask for it again.
+const WITH_PENDING: [&str; 4] =
+    ["408 Request Timeout", "409 Batch Completed", "409 Message Size Exceeds MaxBytes", "409 Leadership Change"];
 
 pub struct Asked {
     stream: String,
@@ -183,8 +186,12 @@ async fn serve(flow: &Flow<'_>, mut consumer: Arc<Consumer>, request: Request, a
         };
     };
 
-    let status = Headers::status(&status).with("Nats-Pending-Messages", left.messages.to_string());
-    flow.send_status(status.with("Nats-Pending-Bytes", left.bytes.unwrap_or(0).to_string()), "");
+    let mut headers = Headers::status(&status);
+    if WITH_PENDING.contains(&status.as_str()) {
+        headers = headers.with("Nats-Pending-Messages", left.messages.to_string());
+        headers = headers.with("Nats-Pending-Bytes", left.bytes.unwrap_or(0).to_string());
+    }
+    flow.send_status(headers, "");
 }
 
 /// Returns the status that ends the pull, if it needs one.

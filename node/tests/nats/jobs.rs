@@ -181,3 +181,17 @@ async fn a_wildcard_does_not_bind_a_push_consumer() {
         assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({})).get("push_bound").is_some(), is_bound);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_pull_is_not_told_what_is_pending() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    put_consumer(&mut client, "crew", json!({"max_batch": 2}));
+    for (request, status, tells) in [
+        (json!({"no_wait": true}), "404 No Messages", false),
+        (json!({"batch": 3}), "409 Exceeded MaxRequestBatch of 2", false),
+        (json!({"expires": 10_000_000}), "408 Request Timeout", true),
+    ] {
+        let answer = pull(&mut client, "crew", &request);
+        assert_eq!((answer.status(), answer.headers.contains("Nats-Pending")), (status, tells));
+    }
+}
