@@ -43,7 +43,38 @@ ALLOWED = {
     ),
     # `Server.ack` sends such a -NAK to Flotilla alone, where it must change nothing.
     "stale_nak": Allowed("a `-NAK`"),
+    "first_ack_floor": Allowed(
+        "`ack_floor` before the first acknowledgement", "/consumers/*/ack_floor",
+        lambda theirs, ours: theirs and ours and theirs["stream_seq"] == ours["consumer_seq"] == 0,
+    ),
+    "short_pull": Allowed(
+        "a pull with `no_wait` that gets too few messages", "/received/pull.*/[1-9]",
+        lambda theirs, ours: statuses(theirs, ours) == ["404 No Messages", "408 Request Timeout"],
+    ),
+    "deleted_consumer": Allowed(
+        "a pull of a deleted consumer", "/received/pull.*/0",
+        lambda theirs, ours: statuses(theirs, ours) == ["503", "409 Consumer Deleted"],
+    ),
+    "no_responders": Allowed(
+        "headers of a status", "/received/pull.*/0",
+        lambda theirs, ours: statuses(theirs, ours) == ["503", "503"] and ours["headers"].startswith("Nats-Subject: "),
+    ),
+    # After these the servers would go different ways, so `Server` avoids them where it names the entry.
+    "progress_after_nak": Allowed('"in progress" after a `-NAK`'),
+    "nak_order": Allowed("messages that are due again"),
+    "future_start": Allowed("an `opt_start_seq` beyond the stream's end"),
+    "new_filter": Allowed("a consumer's new filter"),
+    "limit_without_acks": Allowed("`max_ack_pending` without acknowledgements"),
+    "no_wait_at_limit": Allowed("a pull with `no_wait` at `max_ack_pending`"),
 }
+
+
+def statuses(*messages):
+    return [message and message["status"] for message in messages]
+
+
+def avoids(entry):
+    return entry in ALLOWED and not IS_PEER
 
 
 def some(rng, share, **choices):
@@ -119,6 +150,10 @@ def pick(source, fields):
     return {field: source.get(field) or 0 for field in fields.split()}
 
 
+def sequence_of(reply):
+    return int(reply.split(".")[5])
+
+
 class Server:
     """One connection, which sends steps and keeps all that arrives."""
 
@@ -130,6 +165,7 @@ class Server:
         self.is_flotilla = is_flotilla
         self.received = {}  # by subscription
         self.deliveries = defaultdict(list)  # the reply subjects, by consumer
+        self.released = defaultdict(set)  # the sequences whose last answer is a -NAK, by consumer
         self.subscribed = set()
         self.configs = {}
         self.times = {}
@@ -179,6 +215,7 @@ class Server:
                 subscription += name  # Two consumers push in any order.
             else:
                 self.deliveries[name].append(reply)
+                self.released[name].discard(int(stream_seq))
         self.received.setdefault(subscription, []).append(message)
 
     def request(self, subject, body="", headers=None):
@@ -201,11 +238,19 @@ class Server:
         response = self.call(request, body)
         if request.startswith("CONSUMER.DELETE.") and "error" not in response:
             self.deliveries.pop(request[-1], None)
+            self.released.pop(request[-1], None)
         return pick(response, "error success purged") | pick(response.get("message", {}), "subject seq data")
 
     def create(self, name, config, action="create"):
         if isinstance(config.get("opt_start_time"), int):
             config = config | {"opt_start_time": self.times.get(config["opt_start_time"], "2001-01-01T00:00:00Z")}
+        end = max(self.times, default=0) + 1
+        if config.get("opt_start_seq", 0) > end and avoids("future_start"):
+            config = config | {"opt_start_seq": end}
+        is_push_without_acks = "deliver_subject" in config and config.get("ack_policy", "none") == "none"
+        if is_push_without_acks and "max_ack_pending" in config and avoids("limit_without_acks"):
+            return None
+
         # A delivery may overtake the response.
         previous, self.configs[name] = self.configs.get(name, {}), config
         response = self.call(f"CONSUMER.CREATE.S.{name}", {"stream_name": "S", "config": config | {"name": name}, "action": action})
@@ -214,7 +259,12 @@ class Server:
         return pick(response, "error name")
 
     def update(self, name, changes):
-        return self.create(name, self.configs.get(name, {}) | changes, "update")
+        config = self.configs.get(name, {})
+        delivered = max(map(sequence_of, self.deliveries[name]), default=0)
+        may_have_passed = config.get("filter_subject", "s.>") != "s.>" and delivered < max(self.times, default=0)
+        if may_have_passed and "filter_subject" in changes and avoids("new_filter"):
+            return None
+        return self.create(name, config | changes, "update")
 
     def new_inbox(self):
         inbox = f"pull.{self.steps}"
@@ -222,6 +272,8 @@ class Server:
         return inbox
 
     def pull(self, name, body):
+        if self.configs.get(name, {}).get("max_ack_pending", STEPS) < STEPS and avoids("no_wait_at_limit"):
+            body = {"batch": body["batch"]}
         self.send_message(f"$JS.API.CONSUMER.MSG.NEXT.S.{name}", self.new_inbox(), json.dumps(body))
 
     def ack(self, name, age, body, is_confirmed):
@@ -230,8 +282,17 @@ class Server:
         if not deliveries or self.configs[name]["ack_policy"] == "none":
             return None
         subject, *later = deliveries[-1 - age % len(deliveries):]
-        is_stale = any(other.split(".")[5] == subject.split(".")[5] for other in later)
+        sequence, released = sequence_of(subject), self.released[name]
+        is_stale = sequence in map(sequence_of, later)
         is_nak = body.startswith("-NAK")
+        if body == "+WPI" and sequence in released and avoids("progress_after_nak"):
+            return None
+        if is_nak and sequence < max(released, default=0) and avoids("nak_order"):
+            return None
+        if is_nak and not is_stale:
+            released.add(sequence)
+        elif not is_nak and body != "+WPI":
+            released.discard(sequence)
         if is_stale and is_nak and not self.is_flotilla:
             body = "+WPI"
 
@@ -280,13 +341,14 @@ class Server:
 
 def differences(theirs, ours, path=""):
     """One line for each result that differs, unless ALLOWED covers it."""
+    entries = [entry for entry in ALLOWED.values() if entry.path and fnmatchcase(path, entry.path)]
+    if theirs == ours or not IS_PEER and any(entry.holds(theirs, ours) for entry in entries):
+        return
     if isinstance(theirs, dict) and isinstance(ours, dict):
         for key in theirs | ours:
             yield from differences(theirs.get(key), ours.get(key), f"{path}/{key}")
-    elif theirs != ours:
-        entries = [entry for entry in ALLOWED.values() if entry.path and fnmatchcase(path, entry.path)]
-        if IS_PEER or not any(entry.holds(theirs, ours) for entry in entries):
-            yield f"{path}: nats-server {json.dumps(theirs)}, Flotilla {json.dumps(ours)}"
+    else:
+        yield f"{path}: nats-server {json.dumps(theirs)}, Flotilla {json.dumps(ours)}"
 
 
 def settle(real, flotilla, timeout):
