@@ -31,6 +31,7 @@ pub struct Identity {
 pub struct Progress {
     /// Records up to this id are passed over, from the offset `sought` on. Earlier ones are unread only if revived.
     pub after: Id,
+    /// May lie beyond the end of an upgraded log, if the cursor has leases.
     pub sought: i64,
     /// The greatest id that was handed out since the last seek, or else `after`.
     pub last: Id,
@@ -150,8 +151,12 @@ impl Cursor {
 
     fn follow_log(&mut self, around: Around<'_>) -> Result<(), StreamRefusal> {
         let Extent { start, next } = around.extent;
-        if self.set.state().next < next {
+        let known = self.set.state().next;
+        if known < next {
             self.run(ackset::Command::Publish { next, facts: Vec::new() }, around)?;
+            if known < self.progress.sought {
+                self.settle(Verdict::Accept, Ranges::of([(known, next.min(self.progress.sought))]), around)?;
+            }
         }
         if self.set.state().start < start {
             let passed = self.run(ackset::Command::LogStart(start), around)?;
@@ -173,8 +178,10 @@ impl Cursor {
     }
 
     fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRefusal> {
-        let changed = self.run(ackset::Command::Seek { to: start.offset }, around)?;
         let Start { offset: sought, after, read } = start;
+        let may_lie_ahead = around.stream.is_upgraded() && self.leases().is_some();
+        let to = if may_lie_ahead { sought.min(around.extent.next) } else { sought };
+        let changed = self.run(ackset::Command::Seek { to }, around)?;
 
         // The dead messages ahead are unread again, but for those whose dead letter has yet to leave.
         let mut revived = self.progress.revived + self.died.remove(sought, i64::MAX);

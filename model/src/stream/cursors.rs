@@ -187,7 +187,10 @@ impl StreamState {
 
         let room = self.room(scene);
         let mut cursor = self.cursors.remove(which).ok_or(StreamRefusal::NoCursor)?;
-        let passed = passed_by(&change, scene.extent);
+        let mut passed = passed_by(&change, scene.extent);
+        if cursor.set.state().next < cursor.progress.sought {
+            passed.push((cursor.set.state().next, cursor.progress.sought.min(scene.extent.next)));
+        }
         if change == Change::Close {
             rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
             self.erase_settled(passed, &[], scene.extent);

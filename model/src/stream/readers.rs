@@ -119,7 +119,7 @@ impl StreamState {
         }
         self.check_leases(&reader.name, reader.leases())?;
 
-        let delivered = Delivered { sequence: 0, next: from.clamp(0, scene.extent.next) };
+        let delivered = Delivered { sequence: 0, next: from.max(0) };
         if !self.is_upgraded() || self.limits.retention != RetentionPolicy::Limits {
             return self.promote(&reader, delivered, Ranges::default(), scene, rows);
         }
@@ -162,7 +162,8 @@ impl StreamState {
         if let Some(leases) = &mut rules.leases {
             leases.consumers_max = None;
         }
-        let offset = delivered.next.clamp(scene.extent.start, scene.extent.next);
+        let end = if self.is_upgraded() { i64::MAX } else { scene.extent.next };
+        let offset = delivered.next.clamp(scene.extent.start, end);
         let start = Start { offset, after: Id::ZERO, read: None };
         self.open(Identity { name, generation, token, rules }, start, scene, rows)?;
         self.note_unfiltered(scene.extent.next);

@@ -161,11 +161,16 @@ impl Cursor {
         &self.set
     }
 
+    /// From this offset on every record is unread, though the ack-set has yet to learn of it.
+    fn first_new(&self) -> i64 {
+        self.set.state().next.max(self.progress.sought)
+    }
+
     /// The ranges of offsets that are left to hand out, ascending. Removed records are among them.
     pub fn unread(&self, extent: Extent) -> impl Iterator<Item = (i64, i64)> + '_ {
         let ready = |from| self.set.next_ready(0, from, 0);
         let known = std::iter::successors(ready(extent.start), move |(_, end)| ready(*end));
-        let new = self.set.state().next.max(extent.start);
+        let new = self.first_new().max(extent.start);
         known.chain((new < extent.next).then_some((new, extent.next)))
     }
 
@@ -193,7 +198,7 @@ impl Cursor {
     }
 
     pub fn is_unread(&self, offset: i64, extent: Extent) -> bool {
-        (extent.start..extent.next).contains(&offset) && (offset >= self.set.state().next || self.set.is_live(offset))
+        (extent.start..extent.next).contains(&offset) && (offset >= self.first_new() || self.set.is_live(offset))
     }
 
     pub fn is_owned(&self, offset: i64) -> bool {
@@ -262,8 +267,7 @@ impl Cursor {
         let first_id = self.owners(None, Id::ZERO).next().map(|(id, _)| id);
         let pending_ids = first_id.zip(self.owners.runs.last_key_value().map(|(_, run)| run.last().id));
 
-        let known = self.set.state().next;
-        let passed = self.set.needed_in(0, extent.start) + (extent.start - known).max(0) as u64;
+        let passed = self.set.needed_in(0, extent.start) + (extent.start - self.first_new()).max(0) as u64;
         let passed = if stream.limits.can_lose() { passed } else { 0 };
         let counts = self.set.counts(0);
         let waiting = self.set.withheld(i64::MAX).filter(|offset| stream.has(*offset, extent)).count() as u64;

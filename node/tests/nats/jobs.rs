@@ -9,7 +9,11 @@ use crate::support::node::{Node, start_with_doors};
 
 /// A node, and a client of its stream `jobs`.
 async fn start_with_jobs(count: usize) -> (Node, Nats) {
-    let node = start_with_doors(Formats::PREVIOUS).await;
+    start_with_formats(Formats::PREVIOUS, count).await
+}
+
+pub async fn start_with_formats(formats: Formats, count: usize) -> (Node, Nats) {
+    let node = start_with_doors(formats).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs.*"]}));
     for number in 1..=count {
@@ -19,17 +23,17 @@ async fn start_with_jobs(count: usize) -> (Node, Nats) {
 }
 
 /// Creates or updates a durable consumer.
-fn put_consumer(client: &mut Nats, name: &str, mut config: Value) -> Value {
+pub fn put_consumer(client: &mut Nats, name: &str, mut config: Value) -> Value {
     config["durable_name"] = name.into();
     client.ask(&format!("CONSUMER.CREATE.jobs.{name}"), &json!({"config": config}))
 }
 
 /// The first answer to a pull.
-fn pull(client: &mut Nats, name: &str, request: &Value) -> Message {
+pub fn pull(client: &mut Nats, name: &str, request: &Value) -> Message {
     client.request(Message::new(&format!("$JS.API.CONSUMER.MSG.NEXT.jobs.{name}"), &request.to_string())).unwrap()
 }
 
-fn settle(client: &mut Nats, job: &Message, verdict: &str) {
+pub fn settle(client: &mut Nats, job: &Message, verdict: &str) {
     assert_eq!(client.request(Message::new(&job.reply, verdict)).unwrap().status(), "");
 }
 

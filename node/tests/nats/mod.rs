@@ -4,6 +4,7 @@ mod bursts;
 mod carried;
 mod index;
 mod jobs;
+mod positions;
 mod publishes;
 mod readers;
 

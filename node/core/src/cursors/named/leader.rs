@@ -247,7 +247,7 @@ impl Cursors {
             return Err(CallError::CursorsMax(max));
         }
 
-        let start = self.start_at(handle, from).await?;
+        let start = self.start_at(handle, from, rules.leases.is_some()).await?;
         let yielding = handle.machine(|machine| {
             let (which, known) = machine.stream().cursor(&name)?;
             Ephemeral::of(known.rules())?.yields_name.then_some(which)

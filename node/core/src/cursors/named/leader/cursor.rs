@@ -144,7 +144,10 @@ impl Cursors {
                 Outcome::Pending(handle.named(which, |cursor, _| pending(cursor, &query, self.clock().wall_ms()))?)
             }
 
-            CursorCall::Seek(to) => handle.start_anew(which, Change::Seek(self.start_at(handle, to).await?)).await?,
+            CursorCall::Seek(to) => {
+                let has_leases = handle.named(which, |cursor, _| cursor.leases().is_some())?;
+                handle.start_anew(which, Change::Seek(self.start_at(handle, to, has_leases).await?)).await?
+            }
             CursorCall::SetRules { generation, rules } => {
                 handle.start_anew(CursorRef { generation, ..which }, Change::Configure(rules)).await?
             }

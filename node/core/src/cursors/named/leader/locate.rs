@@ -1,5 +1,6 @@
 //! Finds records by id or time in a log that is led here. The result of a search holds for ever, since committed
 //! records keep their offsets and ids.
+use model::level::Level;
 use model::record::BatchFacts;
 use model::stream::{self, Id, Place, Position};
 
@@ -70,13 +71,21 @@ impl Cursors {
         Ok(found)
     }
 
-    pub(super) async fn start_at(&self, handle: &Handle, start: CursorStart) -> Result<stream::Start> {
+    /// From storage level 5 on, a cursor with leases may start at an offset that its log has yet to reach.
+    pub(super) async fn start_at(
+        &self,
+        handle: &Handle,
+        start: CursorStart,
+        has_leases: bool,
+    ) -> Result<stream::Start> {
+        let may_lie_ahead = has_leases && self.image().require(Level::V5).is_ok();
         Ok(match start {
             CursorStart::After { id, read } => {
                 stream::Start { offset: self.locate(handle, RangeBound::after(id)).await?, after: id, read }
             }
-            CursorStart::Offset(offset) => {
-                let offset = self.locate(handle, RangeBound::Offset(offset)).await?;
+            CursorStart::Offset(wanted) => {
+                let within = self.locate(handle, RangeBound::Offset(wanted)).await?;
+                let offset = if may_lie_ahead { within.max(wanted) } else { within };
                 let after = self.position(handle, offset - 1).await?.map_or(Id::ZERO, |previous| previous.id);
                 stream::Start { offset, after, read: None }
             }
