@@ -77,7 +77,7 @@ pub enum LeaseVerdict {
     Release {
         delay_ms: i64,
     },
-    /// The lease begins anew.
+    /// The lease begins anew. In an upgraded log a due message stays due.
     Renew,
     /// For the leader: a due message ends if its record is gone, and dies if it has had all its deliveries.
     Retire,

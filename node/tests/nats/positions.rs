@@ -3,7 +3,7 @@ use harness::nats::Message;
 use node::seams::formats::Formats;
 use serde_json::json;
 
-use super::jobs::{pull, start_with_formats};
+use super::jobs::{pull, put_consumer, settle, start_with_formats};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_starts_beyond_the_end_gets_no_earlier_message() {
@@ -29,4 +29,14 @@ async fn a_consumer_that_starts_beyond_the_end_gets_no_earlier_message() {
         assert_eq!(client.ask(&format!("CONSUMER.INFO.jobs.{name}"), &json!({}))["num_pending"], 1, "{name}");
         assert_eq!(pull(&mut client, name, &json!(1)).body, "4", "{name}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_does_not_take_back_a_nak() {
+    let (_node, mut client) = start_with_formats(Formats::OURS, 2).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    let job = pull(&mut client, "crew", &json!(1));
+    settle(&mut client, &job, "-NAK");
+    settle(&mut client, &job, "+WPI");
+    assert_eq!(pull(&mut client, "crew", &json!(1)).body, "1");
 }
