@@ -199,3 +199,13 @@ async fn a_refused_pull_is_not_told_what_is_pending() {
         assert_eq!((answer.status(), answer.headers.contains("Nats-Pending")), (status, tells));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pending_message_comes_again_under_a_new_filter() {
+    let (_node, mut client) = start_with_jobs(2).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    let job = pull(&mut client, "crew", &json!(1));
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "filter_subject": "jobs.2"}));
+    settle(&mut client, &job, "-NAK");
+    assert_eq!([(); 2].map(|()| pull(&mut client, "crew", &json!(1)).body), ["1", "2"]);
+}

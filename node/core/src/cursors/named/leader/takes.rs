@@ -1,6 +1,6 @@
 //! Plans the takes that wait for one cursor: reads its due and its next unread records, and shares them out in order.
 //! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
@@ -112,11 +112,11 @@ impl Cursors {
         accepted: &[i64],
     ) -> Result<(Unread, Fetched)> {
         let now_ms = self.clock().wall_ms();
-        let (unread, progress, filter) = handle.named(which, |cursor, machine| {
+        let (unread, due, progress, filter) = handle.named(which, |cursor, machine| {
             let is_repeatable =
                 |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
             let due = cursor.due(now_ms, machine.extent()).take(count + PAGE_MAX).filter(is_repeatable);
-            let due: Vec<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
+            let due: BTreeSet<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
 
             let credit = cursor.credit_after(accepted);
             let new = (count - due.len()).min(credit);
@@ -125,13 +125,15 @@ impl Cursors {
                 None => Unread::of(cursor, machine, new),
             };
             unread.has_more = (unread.has_more && credit > new) || due.len() == count;
-            unread.offsets.extend(due);
+            unread.offsets.extend(&due);
             unread.offsets.sort_unstable();
             unread.offsets.dedup();
-            (unread, cursor.progress(), cursor.filter().to_vec())
+            (unread, due, cursor.progress(), cursor.filter().to_vec())
         })?;
         let mut fetched = self.entries(&handle.local, &unread.offsets, PAGE_BYTES).await?;
-        fetched.entries.retain(|entry| !progress.passes_over(entry.position) && handle.passes(&filter, entry));
+        // A pending message has passed the filter of its time.
+        let passes = |entry: &StreamEntry| handle.passes(&filter, entry) || due.contains(&entry.position.offset);
+        fetched.entries.retain(|entry| !progress.passes_over(entry.position) && passes(entry));
         Ok((unread, fetched))
     }
 
