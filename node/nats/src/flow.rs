@@ -1,11 +1,11 @@
 //! The way from a consumer to an inbox, for pulls and pushes alike: its rights, its statuses and its heartbeats. The
 //! leader knows what is pending and when it is due; a flow remembers only what its heartbeats say.
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{NamedCursor, StreamError};
+use node_core::cursors::{LinePlace, NamedCursor, StreamError};
 use node_core::subjects::{Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -25,6 +25,8 @@ pub struct Flow<'a> {
     pub subscriber: Option<(Arc<Subscriber>, u64)>,
     pub sent: Mutex<Sent>,
     pub carried: Mutex<Carried>,
+    /// The place in a named cursor's line, which a pull keeps through an update of its consumer.
+    pub place: OnceLock<LinePlace>,
 }
 
 /// What a flow has sent last.

@@ -125,7 +125,15 @@ pub async fn run(client: &Client, asked: Asked, carried: Carried) {
     let is_refused = found.is_err() || request.is_err();
     match (found, request) {
         (Ok((cursor, consumer)), Ok(request)) => {
-            let flow = Flow { client, cursor, inbox, subscriber: None, sent: Sent::now(None), carried: carried.into() };
+            let flow = Flow {
+                client,
+                cursor,
+                inbox,
+                subscriber: None,
+                sent: Sent::now(None),
+                carried: carried.into(),
+                place: Default::default(),
+            };
             let heartbeat =
                 if request.idle_heartbeat > 0 { request.idle_heartbeat.max(HEARTBEAT_NANOS_MIN) } else { 0 };
             tokio::select! {

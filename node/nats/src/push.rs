@@ -61,6 +61,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
         subscriber: Some((subscriber.clone(), id)),
         sent: Sent::now(Some((delivered.sequence, delivered.next))),
         carried: Default::default(),
+        place: Default::default(),
     };
     let pushed = tokio::select! {
         biased;

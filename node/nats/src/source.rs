@@ -23,7 +23,7 @@ pub struct Source<'a> {
 }
 
 enum Kind<'a> {
-    Cursor(LinePlace),
+    Cursor(&'a LinePlace),
     /// A reader has no line, and nothing to settle.
     Reader(&'a KnownReader),
 }
@@ -57,7 +57,7 @@ impl<'a> Source<'a> {
     pub fn new(flow: &'a Flow<'a>, consumer: &'a Consumer, wants_rest: bool) -> Self {
         let kind = match &consumer.reader {
             Some(reader) => Kind::Reader(reader),
-            None => Kind::Cursor(flow.client.cursors().line_place(&flow.cursor, wants_rest)),
+            None => Kind::Cursor(flow.place.get_or_init(|| flow.client.cursors().line_place(&flow.cursor, wants_rest))),
         };
         Self { flow, consumer, kind }
     }
@@ -91,7 +91,7 @@ impl<'a> Source<'a> {
     /// Takes one page, and sends it.
     pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
         match &self.kind {
-            Kind::Cursor(place) => self.take(demand.may_wait.then_some(place), demand).await,
+            Kind::Cursor(place) => self.take(demand.may_wait.then_some(*place), demand).await,
             Kind::Reader(reader) => Box::pin(self.read(reader, demand)).await,
         }
     }

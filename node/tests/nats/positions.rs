@@ -1,9 +1,12 @@
 //! Which message of JetStream comes next, and for which pull, at storage level 5.
-use harness::nats::Message;
+use std::future::ready;
+
+use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::json;
 
 use super::jobs::{pull, put_consumer, settle, start_with_formats};
+use crate::support::node::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_starts_beyond_the_end_gets_no_earlier_message() {
@@ -39,4 +42,23 @@ async fn progress_does_not_take_back_a_nak() {
     settle(&mut client, &job, "-NAK");
     settle(&mut client, &job, "+WPI");
     assert_eq!(pull(&mut client, "crew", &json!(1)).body, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_pulls_keep_their_order_through_an_update() {
+    let (node, mut client) = start_with_formats(Formats::OURS, 0).await;
+    let mut workers = [(); 2].map(|()| Nats::anonymous(node.running.nats_address().unwrap()).unwrap());
+    for (worker, count) in workers.iter_mut().zip(1_u64..) {
+        put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "max_ack_pending": count}));
+        let inbox = worker.inbox();
+        worker.publish(&Message::new("$JS.API.CONSUMER.MSG.NEXT.jobs.crew", "1").replying_to(&inbox));
+        until("the waiting pull", || {
+            let info = client.ask("CONSUMER.INFO.jobs.crew", &json!({}));
+            ready((info["num_waiting"] == count).then_some(()))
+        })
+        .await;
+    }
+
+    client.request(Message::new("jobs.1", "1")).unwrap();
+    assert_eq!(workers[0].receive().unwrap().body, "1");
 }
