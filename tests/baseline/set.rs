@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use harness::{Server, Servers, clock, repository};
 use serde_json::Value;
 
-use crate::told::{lacks, with_lags, without_deleted};
+use crate::told::{lacks, with_floors, with_lags, without_deleted};
 use crate::{READY_WITHIN, SAME_WITHIN};
 
 /// Nodes of every set.
@@ -60,7 +60,7 @@ impl Set {
     /// The content of the page: `day` (seconds since 1970) and `holds` (what clients could read).
     pub fn told(&self) -> Value {
         let text = std::fs::read(self.page()).expect("each archive has its page");
-        with_lags(serde_json::from_slice(&text).expect("JSON"))
+        with_floors(with_lags(serde_json::from_slice(&text).expect("JSON")))
     }
 
     pub fn day(&self) -> i64 {

@@ -10,6 +10,8 @@ const REDIS_STREAMS: [&str; 2] = ["redis-in-log", "redis-in-snapshot"];
 const DELETED_OFFSETS: [i64; 2] = [5, 6];
 /// The groups of those streams, and the entries that each has yet to read.
 const LAGS: [(&str, u64); 3] = [("behind", 6), ("limited", 4), ("workers", 3)];
+/// The streams of client/jetstream.py whose first message is gone.
+const NATS_STREAMS: [&str; 2] = ["nats-in-log", "nats-in-snapshot"];
 
 /// A page with the lags of its Redis groups. 0.2.0 gives nil for them, since deleted entries lie ahead.
 pub fn with_lags(mut page: Value) -> Value {
@@ -17,6 +19,19 @@ pub fn with_lags(mut page: Value) -> Value {
         for (group, unread) in LAGS {
             if let Some(lag @ Value::Null) = page.pointer_mut(&format!("/holds/redis/{stream}/groups/{group}/lag")) {
                 *lag = unread.into();
+            }
+        }
+    }
+    page
+}
+
+/// A page in which a JetStream consumer that has acknowledged nothing has the floor 0. 0.2.0 gives its start.
+pub fn with_floors(mut page: Value) -> Value {
+    for stream in NATS_STREAMS {
+        for consumer in ["pushed", "workers"] {
+            let path = format!("/holds/jetstream/{stream}/consumers/{consumer}/ack_floor");
+            if let Some(floor) = page.pointer_mut(&path).filter(|floor| floor["consumer_seq"] == 0) {
+                floor["stream_seq"] = 0.into();
             }
         }
     }

@@ -209,3 +209,14 @@ async fn a_pending_message_comes_again_under_a_new_filter() {
     settle(&mut client, &job, "-NAK");
     assert_eq!([(); 2].map(|()| pull(&mut client, "crew", &json!(1)).body), ["1", "2"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_floor_is_zero_until_the_first_delivery_is_acknowledged() {
+    let (_node, mut client) = start_with_jobs(3).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "deliver_policy": "last"}));
+    let job = pull(&mut client, "crew", &json!(1));
+    for (verdict, floor) in [("+WPI", 0), ("+ACK", 3)] {
+        settle(&mut client, &job, verdict);
+        assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["ack_floor"]["stream_seq"], floor);
+    }
+}

@@ -339,11 +339,12 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
     let Consumer { config, created_ms, .. } = Consumer::of(view)?;
     let has_acks = config.acks.ack_policy != AckPolicy::None;
     let place = |at: Delivered| json!({"consumer_seq": at.sequence, "stream_seq": at.next});
+    let floor = if has_acks { view.leases.floor } else { view.leases.delivered };
     let mut answer = json!({
         "stream_name": client.session.name_of(&cursor.stream), "name": cursor.name,
         "created": json::time(Some(created_ms)), "config": config,
         "delivered": place(view.leases.delivered),
-        "ack_floor": place(if has_acks { view.leases.floor } else { view.leases.delivered }),
+        "ack_floor": place(if floor.sequence == 0 { Delivered::default() } else { floor }),
         "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },
         "num_redelivered": view.leases.redelivered, "num_pending": view.unread,
         "num_waiting": if config.push.deliver_subject.is_empty() { client.cursors().waiting_for(cursor) } else { 0 },
