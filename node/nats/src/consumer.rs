@@ -274,6 +274,11 @@ impl Config {
             ),
             (is_push && subject::has_wildcard(&push.deliver_subject), 10079, "consumer deliver subject has wildcards"),
             (is_push && pulls.max_waiting != 0, 10080, "consumer in push mode can not set max waiting"),
+            (
+                is_push && acks.ack_policy == AckPolicy::None && acks.max_ack_pending > 0,
+                10082,
+                "consumer requires ack policy for max ack pending",
+            ),
             (!is_push && push.idle_heartbeat > 0, 10088, "consumer idle heartbeat requires a push based consumer"),
             (!is_push && push.flow_control, 10089, "consumer flow control requires a push based consumer"),
             (push.flow_control && push.idle_heartbeat == 0, 10108, "consumer with flow control also needs heartbeats"),
@@ -334,6 +339,15 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_push_consumer_needs_acknowledgements_for_a_limit_of_pending_messages() {
+        for (deliver_subject, code) in [("out", Some(10082)), ("", None)] {
+            let config = serde_json::json!({"deliver_subject": deliver_subject, "max_ack_pending": 5});
+            let config: Config = serde_json::from_value(config).unwrap();
+            assert_eq!(config.complete(None).err().map(|failure| failure.err_code), code);
+        }
+    }
 
     #[test]
     fn the_leases_tell_an_ephemeral_consumer_from_a_durable_one_that_expires() {
