@@ -234,8 +234,7 @@ async fn deliver(
         match round.drained {
             _ if Instant::now() >= until => return ends("408 Request Timeout"),
             None => {}
-            Some(_) if !may_wait && !has_some => return ends("404 No Messages"),
-            Some(_) if request.no_wait && has_some => return ends("408 Request Timeout"),
+            Some(_) if !may_wait || (request.no_wait && has_some) => return ends("404 No Messages"),
             Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }

@@ -220,3 +220,14 @@ async fn the_floor_is_zero_until_the_first_delivery_is_acknowledged() {
         assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["ack_floor"]["stream_seq"], floor);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_pull_ends_with_404_and_one_of_a_deleted_consumer_with_503() {
+    let (_node, mut client) = start_with_jobs(1).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    assert_eq!(pull(&mut client, "crew", &json!({"batch": 2, "no_wait": true})).body, "1");
+    assert_eq!(client.receive().unwrap().status(), "404 No Messages");
+
+    client.ask("CONSUMER.DELETE.jobs.crew", &json!({}));
+    assert_eq!(pull(&mut client, "crew", &json!(1)).status(), "503");
+}

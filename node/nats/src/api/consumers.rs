@@ -368,6 +368,7 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
         client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
     }
     client.cursors().close_generation(&cursor, view.generation).await?;
+    client.consumers.lock().remove(&(stream.to_owned(), name.to_owned()));
     Ok(json!({"success": true}))
 }
 
