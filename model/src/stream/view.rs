@@ -71,7 +71,7 @@ pub struct NamedCursorView {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasesView {
     pub delivered: Delivered,
-    /// What was delivered before the oldest pending message.
+    /// What was delivered before the oldest message that is pending with its record.
     pub floor: Delivered,
     /// Pending messages that were delivered more than once, and still have their record.
     pub redelivered: u64,
@@ -291,7 +291,7 @@ impl Cursor {
 
     fn leases_view(&self, stream: &StreamState, extent: Extent) -> LeasesView {
         let delivered = Delivered { next: self.delivered.next.max(self.progress.sought), ..self.delivered };
-        let oldest = self.owners.leased_from(extent.start).next().and_then(|offset| self.owners.leased(offset));
+        let oldest = self.oldest_pending(stream, extent).and_then(|offset| self.owners.leased(offset));
         let before =
             oldest.map(|(_, owner, lease)| Delivered { sequence: lease.first_sequence - 1, next: owner.offset });
         let redelivered = self.owners.runs.values().filter(|run| run.owner.deliveries > 1);

@@ -231,3 +231,12 @@ async fn a_short_pull_ends_with_404_and_one_of_a_deleted_consumer_with_503() {
     client.ask("CONSUMER.DELETE.jobs.crew", &json!({}));
     assert_eq!(pull(&mut client, "crew", &json!(1)).status(), "503");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_message_does_not_hold_the_floor() {
+    let (_node, mut client) = start_with_jobs(2).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "filter_subject": "jobs.2"}));
+    pull(&mut client, "crew", &json!(1));
+    client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": 2}));
+    assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["ack_floor"]["stream_seq"], 2);
+}
