@@ -1,9 +1,11 @@
 //! Which message of JetStream comes next, and for which pull, at storage level 5.
 use std::future::ready;
+use std::time::Duration;
 
 use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::jobs::{pull, put_consumer, settle, start_with_formats};
 use crate::support::node::until;
@@ -45,11 +47,13 @@ async fn progress_does_not_take_back_a_nak() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_pulls_keep_their_order_through_an_update() {
-    let (node, mut client) = start_with_formats(Formats::OURS, 0).await;
+async fn waiting_pulls_keep_their_order_through_an_update_and_a_deletion() {
+    let (node, mut client) = start_with_formats(Formats::OURS, 1).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    pull(&mut client, "crew", &json!(1));
     let mut workers = [(); 2].map(|()| Nats::anonymous(node.running.nats_address().unwrap()).unwrap());
     for (worker, count) in workers.iter_mut().zip(1_u64..) {
-        put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "max_ack_pending": count}));
+        put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "description": count.to_string()}));
         let inbox = worker.inbox();
         worker.publish(&Message::new("$JS.API.CONSUMER.MSG.NEXT.jobs.crew", "1").replying_to(&inbox));
         until("the waiting pull", || {
@@ -59,6 +63,9 @@ async fn waiting_pulls_keep_their_order_through_an_update() {
         .await;
     }
 
-    client.request(Message::new("jobs.1", "1")).unwrap();
-    assert_eq!(workers[0].receive().unwrap().body, "1");
+    // The deleted message is due, so the first pull gets a turn in which it finds nothing.
+    client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": 1}));
+    sleep(Duration::from_millis(100)).await;
+    client.request(Message::new("jobs.2", "2")).unwrap();
+    assert_eq!(workers[0].receive().unwrap().body, "2");
 }

@@ -44,6 +44,8 @@ impl Cursors {
                 None => cursor.unread_before(end, machine.stream(), machine.extent()) as usize,
             };
             let due = cursor.due(now_ms, machine.extent()).filter(|offset| accepted.binary_search(offset).is_err());
+            // So would due messages whose record is gone.
+            let due = due.filter(|offset| machine.stream().has(*offset, machine.extent()));
             let count = due.take(wanted).count() + unread.min(cursor.credit_after(accepted));
             Supply { count, applied: machine.applied().0 }
         })?;
