@@ -141,6 +141,11 @@ async fn deleted_messages_are_named_on_request() {
 
     assert_eq!(client.ask("STREAM.INFO.jobs", &json!({"deleted_details": true}))["state"]["deleted"], json!(deleted));
     assert_eq!(client.ask("STREAM.INFO.jobs", &json!({}))["state"].get("deleted"), None);
+
+    for (sequence, code) in [(2, 10043), (601, 10057)] {
+        let deletion = Message::new("$JS.API.STREAM.MSG.DELETE.jobs", &json!({"seq": sequence}).to_string());
+        assert_eq!(client.request(deletion).unwrap().json()["error"]["err_code"], code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,6 +170,7 @@ async fn a_work_queue_refuses_consumers_with_the_codes_of_nats() {
     for (action, name, config, code) in [
         ("create", "other", json!({"ack_policy": "none"}), 10084),
         ("create", "other", json!({"ack_policy": "none", "deliver_subject": "out"}), 10098),
+        ("create", "other", json!({"ack_policy": "explicit", "deliver_policy": "new"}), 10099),
         ("update", "other", json!({"ack_policy": "all"}), 10149),
         ("update", "other", json!({"ack_policy": "explicit"}), 10149),
         ("update", "crew", json!({"ack_policy": "all", "durable_name": "crew"}), 10012),

@@ -121,9 +121,6 @@ fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<(
     if is_work_queue && config.acks.ack_policy != AckPolicy::Explicit {
         return Err(Failure::new(400, 10098, "workqueue stream requires explicit ack"));
     }
-    if is_work_queue && config.start.deliver_policy != Deliver::All {
-        return Err(Failure::new(400, 10101, "consumer must be deliver all on workqueue stream"));
-    }
     Ok(())
 }
 
@@ -224,6 +221,9 @@ async fn open(
     consumer: &Consumer,
     stream: &stream::Config,
 ) -> Result<()> {
+    if stream.retention == Retention::WorkQueue && consumer.config.start.deliver_policy != Deliver::All {
+        return Err(Failure::new(400, 10101, "consumer must be deliver all on workqueue stream"));
+    }
     let mut rules = rules(client, cursor, consumer, Rules::default())?;
     let consumers_max = json::limit(stream.max_consumers);
     if is_reader(client, cursor, &consumer.config, stream) {

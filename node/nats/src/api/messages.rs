@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
-use node_core::access::{Delete, Permit, Read};
+use node_core::access::{Delete, Describe, Permit, Read};
 use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
 use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
@@ -130,10 +130,15 @@ pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value
         return Err(Failure::new(500, 10057, "message delete not permitted"));
     }
     let offset = json::parse::<Request>(request)?.offset().ok_or_else(|| Failure::bad_request("bad request"))?;
-    match client.session.delete_message(&stream, offset).await? {
-        true => Ok(json!({"success": true})),
-        false => Err(Failure::new(500, 10057, "no message found")),
+    if client.session.delete_message(&stream, offset).await? {
+        return Ok(json!({"success": true}));
     }
+
+    let view = client.cursors().describe(&client.session.stream_for(Describe, name).await?).await?;
+    if (view.start..view.next).contains(&offset) {
+        return Err(Failure::new(400, 10043, format!("sequence {} not found", offset + 1)));
+    }
+    Err(Failure::new(500, 10057, "no message found"))
 }
 
 pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
