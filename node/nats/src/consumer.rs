@@ -261,6 +261,7 @@ impl Config {
                 10136,
                 "consumer cannot have both FilterSubject and FilterSubjects specified",
             ),
+            (self.filter_subjects.contains(&String::new()), 10139, "consumer filter in FilterSubjects cannot be empty"),
             (!self.filter().iter().all(|pattern| subject::is_valid(pattern)), 10012, "a filter subject is invalid"),
             (
                 (start.deliver_policy == Deliver::ByStartSequence) != (start.opt_start_seq > 0),
@@ -287,8 +288,24 @@ impl Config {
         objections.into_iter().find(|(holds, ..)| *holds).map(|(_, code, why)| (code, why))
     }
 
+    /// Refuses a filter or a time that can have no effect.
+    pub fn check_effect(&self) -> Result<()> {
+        let filters = &self.filter_subjects;
+        if filters.iter().any(|one| filters.iter().filter(|other| subject::matches(other, one)).count() > 1) {
+            return Err(Failure::new(400, 10138, "consumer subject filters cannot overlap"));
+        }
+        if json::limit(self.acks.max_deliver).is_some_and(|limit| self.acks.backoff.len() as u64 > limit) {
+            return Err(Failure::new(400, 10116, "max deliver is required to be > length of backoff values"));
+        }
+        Ok(())
+    }
+
     /// Checks that the consumer may go from the `known` configuration to this one.
     pub fn check_update(&self, known: &Self) -> Result<()> {
+        // A consumer of 0.2.0 may have such settings, and its program must still be able to update it.
+        if known.check_effect().is_ok() {
+            self.check_effect()?;
+        }
         let objections = [
             (self.start != known.start, "deliver policy"),
             (self.acks.ack_policy != known.acks.ack_policy, "ack policy"),

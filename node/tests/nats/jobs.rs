@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::support::node::{Node, start_with_doors};
 
 /// A node, and a client of its stream `jobs`.
-async fn start_with_jobs(count: usize) -> (Node, Nats) {
+pub async fn start_with_jobs(count: usize) -> (Node, Nats) {
     start_with_formats(Formats::PREVIOUS, count).await
 }
 

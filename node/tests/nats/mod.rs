@@ -7,6 +7,7 @@ mod jobs;
 mod positions;
 mod publishes;
 mod readers;
+mod requests;
 
 use std::time::Duration;
 

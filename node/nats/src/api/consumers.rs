@@ -115,6 +115,7 @@ fn check_delivery(client: &Client, config: &Config, stream: &stream::Config) -> 
 /// Refuses to create a consumer. The policies of one that exists cannot change.
 fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<()> {
     let is_work_queue = stream.retention == Retention::WorkQueue;
+    config.check_effect()?;
     if action == "update" {
         return Err(Failure::new(400, 10149, "consumer does not exist"));
     }

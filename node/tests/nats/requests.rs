@@ -1,0 +1,30 @@
+//! The refusals and statuses by which JetStream's clients decide what to do next.
+use harness::nats::{Message, Nats};
+use serde_json::{Value, json};
+
+use super::jobs::{put_consumer, start_with_jobs};
+
+/// The error code for this configuration of the consumer `name`, or null.
+fn error_code(client: &mut Nats, name: &str, config: &Value) -> Value {
+    let body = json!({"config": config}).to_string();
+    let answer = client.request(Message::new(&format!("$JS.API.CONSUMER.CREATE.jobs.{name}"), &body)).unwrap();
+    answer.json()["error"]["err_code"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_or_a_backoff_without_effect_is_refused() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    let sound = json!({"filter_subjects": ["*.1", "jobs.*"], "backoff": [1_000_000, 2_000_000], "max_deliver": 2});
+    put_consumer(&mut client, "crew", sound);
+
+    for (config, code) in [
+        (json!({"filter_subjects": ["jobs.1", "jobs.*"]}), 10138),
+        (json!({"filter_subjects": ["jobs.1", "jobs.1"]}), 10138),
+        (json!({"filter_subjects": ["jobs.1", ""]}), 10139),
+        (json!({"backoff": [1_000_000, 2_000_000], "max_deliver": 1}), 10116),
+    ] {
+        for name in ["new", "crew"] {
+            assert_eq!(error_code(&mut client, name, &config), code, "{name}: {config}");
+        }
+    }
+}
