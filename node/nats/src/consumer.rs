@@ -194,9 +194,10 @@ impl Consumer {
 }
 
 impl Config {
-    /// Checks the configuration, and fills in its defaults. `name` is the one in the request's subject.
+    /// Checks the configuration, and fills in its defaults. `name` is the one in the request's subject, and wins over
+    /// the field of that name.
     pub fn complete(mut self, name: Option<&str>) -> Result<Self> {
-        let given = [self.name.as_str(), &self.durable_name].into_iter().chain(name).filter(|name| !name.is_empty());
+        let given = [name.unwrap_or(&self.name), &self.durable_name].into_iter().filter(|name| !name.is_empty());
         self.name = match given.collect::<Vec<_>>()[..] {
             [] => format!("{:016x}", rand::random::<u64>()),
             [first, ref others @ ..] if others.iter().all(|other| *other == first) => first.to_owned(),

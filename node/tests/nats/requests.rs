@@ -28,3 +28,10 @@ async fn a_filter_or_a_backoff_without_effect_is_refused() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_subject_of_the_request_names_the_consumer() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    assert_eq!(put_consumer(&mut client, "crew", json!({"name": "other"}))["config"]["name"], "crew");
+    assert_eq!(error_code(&mut client, "crew", &json!({"durable_name": "other"})), 10017);
+}
