@@ -124,8 +124,10 @@ async fn a_new_deliver_subject_gets_the_pending_messages_at_once() {
             "crew",
             json!({"ack_policy": "explicit", "ack_wait": ack_wait, "deliver_subject": subject}),
         );
-        worker.subscribe(subject);
+        worker.send(&format!("SUB {subject} pushed\r\n"));
         assert_eq!([(); 2].map(|()| worker.receive().unwrap().body), ["1", "2"]);
+        worker.send("UNSUB pushed\r\n");
+        worker.flush().unwrap();
     }
 }
 

@@ -35,3 +35,12 @@ async fn the_subject_of_the_request_names_the_consumer() {
     assert_eq!(put_consumer(&mut client, "crew", json!({"name": "other"}))["config"]["name"], "crew");
     assert_eq!(error_code(&mut client, "crew", &json!({"durable_name": "other"})), 10017);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_consumer_keeps_a_deliver_subject_that_has_a_subscriber() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    client.subscribe("first workers");
+    put_consumer(&mut client, "crew", json!({"deliver_subject": "first", "deliver_group": "workers"}));
+    let second = json!({"durable_name": "crew", "deliver_subject": "second", "deliver_group": "workers"});
+    assert_eq!(error_code(&mut client, "crew", &second), 10013);
+}

@@ -23,6 +23,8 @@ use crate::stream::{self, Retention, StreamConfig};
 const UNFINISHED_MS: i64 = 10_000;
 /// How often a request looks whether another one has finished the consumer.
 const UNFINISHED_INTERVAL: Duration = Duration::from_millis(20);
+/// The time in which this node learns that a subscription of another node has ended.
+const UNSUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Deserialize)]
 struct Creation {
@@ -83,6 +85,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
         return Err(Failure::new(400, 10148, "consumer already exists"));
     }
     config.check_update(&known.config)?;
+    check_unbound(client, &known.config, &config).await?;
     if config.hastens_end_of(&known.config) {
         client.session.access().authorize(&client.session.caller, Delete, Strictly(NamedCursor::clone(&cursor)))?;
     }
@@ -123,6 +126,17 @@ fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<(
         return Err(Failure::new(400, 10098, "workqueue stream requires explicit ack"));
     }
     Ok(())
+}
+
+/// Refuses to take a push consumer from its subscribers. Members of a group that start side by side each propose a
+/// deliver subject, and learn by this error to use the first one's.
+async fn check_unbound(client: &Client, known: &Config, config: &Config) -> Result<()> {
+    let subject = &known.push.deliver_subject;
+    if *subject == config.push.deliver_subject || !client.session.is_heard(subject) {
+        return Ok(());
+    }
+    sleep(UNSUBSCRIBE_DELAY).await;
+    if client.session.is_heard(subject) { Err(StreamError::Refused(StreamRefusal::Exists).into()) } else { Ok(()) }
 }
 
 /// Waits while another request is between the steps of [`open`].
