@@ -27,8 +27,13 @@ const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 const EARLY: Duration = Duration::from_millis(2);
 const HEARTBEAT_NANOS_MIN: i64 = 10 * json::NANOS_PER_MS;
 /// The statuses that say what the pull has not got. Clients take that as leave to ask for it again.
-const WITH_PENDING: [&str; 4] =
-    ["408 Request Timeout", "409 Batch Completed", "409 Message Size Exceeds MaxBytes", "409 Leadership Change"];
+const WITH_PENDING: [&str; 5] = [
+    "408 Request Timeout",
+    "409 Batch Completed",
+    "409 Message Size Exceeds MaxBytes",
+    "409 Leadership Change",
+    "409 Server Shutdown",
+];
 
 pub struct Asked {
     stream: String,
@@ -87,13 +92,17 @@ impl Request {
             return Some("409 Consumer is push based".to_owned());
         }
         let pulls = &consumer.config.pulls;
-        let limits = [
-            ("Batch", self.batch, pulls.max_batch),
-            ("Expires", self.expires, pulls.max_expires),
-            ("MaxBytes", self.max_bytes, pulls.max_bytes),
-        ];
-        let exceeded = limits.into_iter().find(|(_, asked, max)| *max > 0 && asked > max);
-        exceeded.map(|(name, _, max)| format!("409 Exceeded MaxRequest{name} of {max}"))
+        let exceeds = |asked: i64, max: i64| max > 0 && asked > max;
+        if exceeds(self.batch, pulls.max_batch) {
+            Some(format!("409 Exceeded MaxRequestBatch of {}", pulls.max_batch))
+        } else if exceeds(self.expires, pulls.max_expires) {
+            let max = Duration::from_millis(json::ms(pulls.max_expires)?.unsigned_abs());
+            Some(format!("409 Exceeded MaxRequestExpires of {max:?}"))
+        } else if exceeds(self.max_bytes, pulls.max_bytes) {
+            Some(format!("409 Exceeded MaxRequestMaxBytes of {}", pulls.max_bytes))
+        } else {
+            None
+        }
     }
 }
 
@@ -244,5 +253,7 @@ async fn deliver(
             },
         }
     }
-    Ok(None)
+    // Where other nodes exist, the client connects to one and pulls again without an error.
+    let shared = &flow.client.shared;
+    if shared.is_stopping() && shared.image().nodes.len() == 1 { ends("409 Server Shutdown") } else { Ok(None) }
 }

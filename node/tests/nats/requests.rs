@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::jobs::{put_consumer, start_with_jobs};
 
+const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
+
 /// The error code for this configuration of the consumer `name`, or null.
 fn error_code(client: &mut Nats, name: &str, config: &Value) -> Value {
     let body = json!({"config": config}).to_string();
@@ -43,4 +45,24 @@ async fn a_push_consumer_keeps_a_deliver_subject_that_has_a_subscriber() {
     put_consumer(&mut client, "crew", json!({"deliver_subject": "first", "deliver_group": "workers"}));
     let second = json!({"durable_name": "crew", "deliver_subject": "second", "deliver_group": "workers"});
     assert_eq!(error_code(&mut client, "crew", &second), 10013);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_is_told_the_longest_wait_with_its_unit() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    put_consumer(&mut client, "crew", json!({"max_expires": 50_000_000}));
+    let refused = client.request(Message::new(NEXT, r#"{"expires": 60000000}"#)).unwrap();
+    assert_eq!(refused.status(), "409 Exceeded MaxRequestExpires of 50ms");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_pull_is_told_that_the_only_node_stops() {
+    let (node, mut client) = start_with_jobs(0).await;
+    put_consumer(&mut client, "crew", json!({}));
+    let inbox = client.inbox();
+    client.publish(&Message::new(NEXT, "1").replying_to(&inbox));
+    client.flush().unwrap();
+
+    node.running.stop().await;
+    assert_eq!(client.receive().unwrap().status(), "409 Server Shutdown");
 }
