@@ -39,7 +39,7 @@ pub struct Client {
     pub waiting_pulls: watch::Sender<()>,
     /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
     pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
-    /// The streams that the client has published to, with the rules that each was read from.
+    /// The streams that the client has published to or got from, with the rules that each was read from.
     streams: Mutex<BTreeMap<GroupId, Known>>,
     /// Whether the client is connected; marked as changed whenever one of its subscriptions ends.
     pub is_here: watch::Sender<bool>,
@@ -85,7 +85,7 @@ impl Client {
         stream
     }
 
-    /// Whether the majority is gone of a stream that the client has published to.
+    /// Whether the majority is gone of a stream that the client has published to or got from.
     pub fn has_stream_without_majority(&self) -> bool {
         self.streams.lock().keys().any(|group| self.shared.is_majority_gone(*group))
     }

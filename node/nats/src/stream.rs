@@ -39,6 +39,10 @@ const NOTE_BYTES_MAX: usize = 16 << 10;
 pub struct StreamConfig {
     pub config: Config,
     pub created_ms: Option<i64>,
+    /// The stream was created with `allow_direct: false`. Any other stream serves direct gets whatever that field
+    /// says, since programs for 0.2.0 rely on that.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_declined_direct: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -113,7 +117,7 @@ impl StreamConfig {
     pub fn foreign(name: &str) -> Self {
         let mut config = Config { name: name.to_owned(), deny_delete: true, deny_purge: true, ..Config::default() };
         config.fill_in();
-        Self { config: Config { subjects: Vec::new(), ..config }, created_ms: None }
+        Self { config: Config { subjects: Vec::new(), ..config }, ..Self::default() }
     }
 
     pub fn rules(&self) -> Result<SubjectStream> {
@@ -298,7 +302,7 @@ mod tests {
     fn a_configuration_follows_its_rules() {
         let request = br#"{"max_msgs": 7, "max_age": 1500001, "discard": "new", "retention": "interest"}"#;
         let noted = Config::read("S", request).unwrap();
-        let mut rules = StreamConfig { config: noted.clone(), created_ms: None }.rules().unwrap();
+        let mut rules = StreamConfig { config: noted.clone(), ..StreamConfig::default() }.rules().unwrap();
         assert_eq!(Config::in_force("S", &rules), noted);
 
         rules.subjects.clear();

@@ -66,3 +66,18 @@ async fn a_waiting_pull_is_told_that_the_only_node_stops() {
     node.running.stop().await;
     assert_eq!(client.receive().unwrap().status(), "409 Server Shutdown");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_stream_that_has_declined_direct_gets_refuses_them() {
+    let (_node, mut client) = start_with_jobs(1).await;
+    let get = |client: &mut Nats, stream: &str| {
+        let answer = client.request(Message::new(&format!("$JS.API.DIRECT.GET.{stream}"), r#"{"seq": 1}"#)).unwrap();
+        answer.status().to_owned()
+    };
+    assert_eq!(get(&mut client, "jobs"), "");
+
+    client.ask("STREAM.CREATE.other", &json!({"allow_direct": false}));
+    assert_eq!(get(&mut client, "other"), "503");
+    client.ask("STREAM.UPDATE.other", &json!({"allow_direct": true}));
+    assert_eq!(get(&mut client, "other"), "404 Message Not Found");
+}

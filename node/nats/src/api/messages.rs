@@ -85,6 +85,13 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
         let stream = client.session.stream_for(Read, name).await?;
+        if refuses_direct(client, &stream) {
+            // Another node may just have updated the stream.
+            Box::pin(client.shared.check_image()).await;
+            if refuses_direct(client, &stream) {
+                return Err(Failure::no_stream());
+            }
+        }
         // A bucket's get has no body.
         let mut request = if request.is_empty() { Request::default() } else { json::parse(request)? };
         request.last_by_subj += last;
@@ -122,6 +129,12 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         &headers.build(),
         entry.record.value.as_deref().unwrap_or_default(),
     );
+}
+
+fn refuses_direct(client: &Client, stream: &cursors::StreamHandle) -> bool {
+    let Ok(listening) = client.session.listening(stream) else { return false };
+    let known = client.stream_of(&listening);
+    known.has_declined_direct && !known.config.allow_direct
 }
 
 pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value> {

@@ -37,7 +37,8 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
     if config.sealed {
         return Err(Failure::stream_config("stream configuration for create can not be sealed"));
     }
-    let new = StreamConfig { config, created_ms: Some(client.shared.clock().wall_ms()) };
+    let has_declined_direct = json::parse::<Value>(request)?["allow_direct"] == false;
+    let new = StreamConfig { config, created_ms: Some(client.shared.clock().wall_ms()), has_declined_direct };
 
     // Programs create their streams at each start, often side by side.
     let made = match client.session.stream_for(Describe, name).await {
