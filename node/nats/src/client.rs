@@ -41,6 +41,8 @@ pub struct Client {
     pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
     /// The streams that the client has published to or got from, with the rules that each was read from.
     streams: Mutex<BTreeMap<GroupId, Known>>,
+    /// The consumer that the client has deleted last: its log, its name and its generation.
+    pub last_deleted: Mutex<Option<(GroupId, String, u64)>>,
     /// Whether the client is connected; marked as changed whenever one of its subscriptions ends.
     pub is_here: watch::Sender<bool>,
 }
@@ -58,6 +60,7 @@ impl Client {
             waiting_pulls: watch::Sender::new(()),
             consumers: Mutex::default(),
             streams: Mutex::default(),
+            last_deleted: Mutex::default(),
             is_here: watch::Sender::new(true),
         }
     }

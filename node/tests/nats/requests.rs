@@ -81,3 +81,15 @@ async fn only_a_stream_that_has_declined_direct_gets_refuses_them() {
     client.ask("STREAM.UPDATE.other", &json!({"allow_direct": true}));
     assert_eq!(get(&mut client, "other"), "404 Message Not Found");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_overlapping_deletions_one_finds_no_consumer() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    let inbox = client.inbox();
+    for _ in 0..3 {
+        put_consumer(&mut client, "crew", json!({}));
+        client.send(&format!("PUB $JS.API.CONSUMER.DELETE.jobs.crew {inbox} 0\r\n\r\n").repeat(2));
+        let codes = [(); 2].map(|()| client.receive().unwrap().json()["error"]["err_code"].as_u64());
+        assert!(codes.contains(&None) && codes.contains(&Some(10014)), "{codes:?}");
+    }
+}

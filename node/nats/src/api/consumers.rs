@@ -384,6 +384,12 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
     }
     client.cursors().close_generation(&cursor, view.generation).await?;
     client.consumers.lock().remove(&(stream.to_owned(), name.to_owned()));
+
+    // Requests run side by side, and the cursor cannot tell a second deletion from a repeated attempt of the first.
+    let deleted = (cursor.stream.group(), name.to_owned(), view.generation);
+    if client.last_deleted.lock().replace(deleted.clone()) == Some(deleted) {
+        return Err(Failure::no_consumer());
+    }
     Ok(json!({"success": true}))
 }
 
