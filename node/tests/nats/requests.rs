@@ -1,8 +1,13 @@
 //! The refusals and statuses by which JetStream's clients decide what to do next.
+use std::time::Duration;
+
 use harness::nats::{Message, Nats};
+use node::seams::formats::Formats;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::jobs::{put_consumer, start_with_jobs};
+use crate::support::node::start_with_doors;
 
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
 
@@ -91,5 +96,33 @@ async fn of_two_overlapping_deletions_one_finds_no_consumer() {
         client.send(&format!("PUB $JS.API.CONSUMER.DELETE.jobs.crew {inbox} 0\r\n\r\n").repeat(2));
         let codes = [(); 2].map(|()| client.receive().unwrap().json()["error"]["err_code"].as_u64());
         assert!(codes.contains(&None) && codes.contains(&Some(10014)), "{codes:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pending_messages_do_not_keep_a_push_consumer_that_has_lost_its_subscriber() {
+    let node = start_with_doors(Formats::OURS).await;
+    let connect = || Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    let mut client = connect();
+    client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"]}));
+    client.request(Message::new("jobs", "1")).unwrap();
+
+    let mut worker = connect();
+    worker.subscribe("pushed");
+    worker.flush().unwrap();
+    let config = json!({
+        "deliver_subject": "pushed", "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_i64,
+        "inactive_threshold": 3_000_000_000_i64,
+    });
+    put_consumer(&mut client, "crew", config);
+    assert_eq!(worker.receive().unwrap().body, "1");
+    // The subscriber's wait must reach the leader before its end does.
+    sleep(Duration::from_millis(500)).await;
+    drop(worker);
+
+    let left = Instant::now();
+    while client.ask("STREAM.INFO.jobs", &json!({}))["state"]["consumer_count"] != 0 {
+        assert!(left.elapsed() < Duration::from_secs(30), "the consumer has not expired");
+        sleep(Duration::from_millis(100)).await;
     }
 }

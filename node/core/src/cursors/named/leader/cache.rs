@@ -1,5 +1,6 @@
 //! What the leader of a stream remembers besides the log. The next leader can do without it.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use model::stream::{CursorRef, Id, Position};
 use tokio::time::Instant;
@@ -19,6 +20,10 @@ pub(in crate::cursors) struct LeaderCache {
     pub(super) seen_ms: BTreeMap<(CursorRef, String), i64>,
     /// Until when each cursor that can expire is in use.
     pub(super) used: BTreeMap<CursorRef, Instant>,
+    /// The push consumers among them that were not used since their last subscriber left.
+    pub(super) abandoned: BTreeSet<CursorRef>,
+    /// How soon the next cursor may expire, as the last round of maintenance has found.
+    pub(super) until_expiry: Option<Duration>,
     /// The offset below which all unread messages pass a cursor's filter.
     pub(super) filtered: BTreeMap<CursorRef, i64>,
     /// What reports have counted beyond that offset.

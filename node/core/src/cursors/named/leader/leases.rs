@@ -32,7 +32,9 @@ impl Handle {
         });
         if let Ok(Some(which)) = expiring {
             let until = Instant::now() + more;
-            self.of_named.cache().used.entry(which).and_modify(|used| *used = until.max(*used)).or_insert(until);
+            let mut cache = self.of_named.cache();
+            cache.used.entry(which).and_modify(|used| *used = until.max(*used)).or_insert(until);
+            cache.abandoned.remove(&which);
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::named::Named;
-use model::stream::{Command, CursorRef, ReaderRef, RetentionPolicy};
+use model::stream::{Command, CursorRef, Leases, ReaderRef, RetentionPolicy};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -20,6 +20,8 @@ use crate::peer::subjects::Interest;
 
 /// The least time between two rounds, unless a cursor comes or goes; and the most that a round filters.
 const REST: Duration = Duration::from_millis(250);
+/// The least time between two rounds if a cursor expires sooner than that. A new push consumer begins within it.
+const EXPIRY_REST: Duration = Duration::from_millis(100);
 /// The most time between two rounds, since the wall clock may be set.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -77,12 +79,30 @@ impl Handle {
         parts
     }
 
-    /// Closes the cursors that have expired, and returns when the next may. Pending messages and waiting dead letters
-    /// keep a cursor in use, and so does the start of this leader.
+    fn is_awaited(&self, which: CursorRef) -> bool {
+        self.of_named.lines.with(which, |line| !line.is_empty())
+    }
+
+    /// Starts a push consumer's time to expire, if its last subscriber has left the line.
+    pub(super) fn note_left(&self, which: CursorRef) {
+        let is_expiring_push = |leases: &Leases| leases.pushes_to.is_some() && leases.expires_ms.is_some();
+        let may_expire = self.named(which, |cursor, _| cursor.leases().is_some_and(is_expiring_push));
+        if may_expire == Ok(true) && !self.is_awaited(which) {
+            let mut cache = self.of_named.cache();
+            cache.used.insert(which, Instant::now());
+            cache.abandoned.insert(which);
+            self.of_named.needs_maintenance.notify_one();
+        }
+    }
+
+    /// Closes the cursors that have expired, and returns when the next may. Waiting consumers and dead letters keep a
+    /// cursor in use, and so does the start of this leader. So do pending messages, unless the cursor is abandoned.
     async fn expire(&self, now_ms: i64) -> Result<Duration> {
+        let abandoned = self.of_named.cache().abandoned.clone();
         let expiring: Vec<(CursorRef, Duration, Duration)> = self.machine(|machine| {
             let expiring = machine.stream().cursors().filter_map(|(which, cursor)| {
-                let leased_ms = cursor.due_between().map_or(0, |(_, last_ms)| last_ms.saturating_sub(now_ms));
+                let leased = cursor.due_between().filter(|_| !abandoned.contains(&which));
+                let leased_ms = leased.map_or(0, |(_, last_ms)| last_ms.saturating_sub(now_ms));
                 let busy = if cursor.set().counts(0).dead_pending > 0 { PAUSE_MAX } else { millis(leased_ms) };
                 Some((which, millis(cursor.leases()?.expires_ms?), busy))
             });
@@ -93,10 +113,12 @@ impl Handle {
         for (which, after, busy) in expiring {
             let used = *self.of_named.cache().used.entry(which).or_insert_with(Instant::now);
             match (used + after).saturating_duration_since(Instant::now()).max(busy) {
+                Duration::ZERO if self.is_awaited(which) => pause = pause.min(REST),
                 Duration::ZERO => drop(self.close(which).await?),
                 left => pause = pause.min(left),
             }
         }
+        self.of_named.cache().until_expiry = Some(pause);
         Ok(pause)
     }
 
@@ -119,6 +141,7 @@ impl Handle {
         let open: BTreeSet<CursorRef> = leasing.iter().copied().collect();
         let mut cache = self.of_named.cache();
         cache.used.retain(|of, _| open.contains(of));
+        cache.abandoned.retain(|of| open.contains(of));
         cache.filtered.retain(|of, _| open.contains(of));
         cache.counted.retain(|of, _| open.contains(of));
         leasing
@@ -146,13 +169,15 @@ impl Cursors {
                 offered.entry(part).or_insert_with(new).replace(offers);
             }
             let round = if is_leading { Box::pin(self.maintenance_round(&handle)).await } else { Ok(None) };
+            let until_expiry = handle.of_named.cache().until_expiry.take();
+            let rest = until_expiry.map_or(REST, |left| left.clamp(EXPIRY_REST, REST));
 
             let due = async {
                 match round {
                     Ok(None) => std::future::pending().await,
                     Ok(Some(pause)) => {
-                        tokio::time::sleep(REST).await;
-                        drop(timeout(pause.saturating_sub(REST), news.changed()).await);
+                        tokio::time::sleep(rest).await;
+                        drop(timeout(pause.saturating_sub(rest), news.changed()).await);
                     }
                     Err(_) => tokio::time::sleep(REST).await,
                 }

@@ -122,6 +122,7 @@ impl Handle {
     pub(super) fn leave_line(&self, which: CursorRef, gateway: u64, numbers: &[u64]) -> Outcome {
         self.of_named.lines.with(which, |line| line.leave(gateway, numbers));
         self.of_named.lines.changes.send_replace(());
+        self.note_left(which);
         Outcome::Changed(0)
     }
 }
