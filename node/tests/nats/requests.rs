@@ -126,3 +126,14 @@ async fn pending_messages_do_not_keep_a_push_consumer_that_has_lost_its_subscrib
         sleep(Duration::from_millis(100)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_direct_get_that_names_no_message_is_an_empty_request() {
+    let (_node, mut client) = start_with_jobs(1).await;
+    for body in ["", "{}", r#"{"seq": 0}"#] {
+        assert_eq!(
+            client.request(Message::new("$JS.API.DIRECT.GET.jobs", body)).unwrap().status(),
+            "408 Empty Request"
+        );
+    }
+}

@@ -37,6 +37,12 @@ impl Request {
         self.seq.checked_sub(1).map(|offset| offset.min(i64::MAX as u64 - 1).cast_signed())
     }
 
+    /// Whether a get names no message.
+    fn is_empty(&self) -> bool {
+        let texts = [&self.last_by_subj, &self.next_by_subj, &self.start_time];
+        self.seq == 0 && texts.iter().all(|text| text.is_empty()) && !self.others.values().any(json::is_set)
+    }
+
     /// Where to look, and for which subjects.
     fn span(&self) -> Result<(ReadRange, &str)> {
         if let Some(field) =
@@ -95,6 +101,9 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         // A bucket's get has no body.
         let mut request = if request.is_empty() { Request::default() } else { json::parse(request)? };
         request.last_by_subj += last;
+        if request.is_empty() {
+            return Err(Failure::bad_request("Empty Request"));
+        }
         find(client, &stream, &request).await
     };
 
