@@ -276,11 +276,6 @@ impl Config {
             ),
             (is_push && subject::has_wildcard(&push.deliver_subject), 10079, "consumer deliver subject has wildcards"),
             (is_push && pulls.max_waiting != 0, 10080, "consumer in push mode can not set max waiting"),
-            (
-                is_push && acks.ack_policy == AckPolicy::None && acks.max_ack_pending > 0,
-                10082,
-                "consumer requires ack policy for max ack pending",
-            ),
             (!is_push && push.idle_heartbeat > 0, 10088, "consumer idle heartbeat requires a push based consumer"),
             (!is_push && push.flow_control, 10089, "consumer flow control requires a push based consumer"),
             (push.flow_control && push.idle_heartbeat == 0, 10108, "consumer with flow control also needs heartbeats"),
@@ -289,7 +284,7 @@ impl Config {
         objections.into_iter().find(|(holds, ..)| *holds).map(|(_, code, why)| (code, why))
     }
 
-    /// Refuses a filter or a time that can have no effect.
+    /// Refuses a filter, a time or a limit that can have no effect.
     pub fn check_effect(&self) -> Result<()> {
         let filters = &self.filter_subjects;
         if filters.iter().any(|one| filters.iter().filter(|other| subject::matches(other, one)).count() > 1) {
@@ -297,6 +292,10 @@ impl Config {
         }
         if json::limit(self.acks.max_deliver).is_some_and(|limit| self.acks.backoff.len() as u64 > limit) {
             return Err(Failure::new(400, 10116, "max deliver is required to be > length of backoff values"));
+        }
+        let is_push = !self.push.deliver_subject.is_empty();
+        if is_push && self.acks.ack_policy == AckPolicy::None && self.acks.max_ack_pending > 0 {
+            return Err(Failure::new(400, 10082, "consumer requires ack policy for max ack pending"));
         }
         Ok(())
     }
@@ -363,7 +362,7 @@ mod tests {
         for (deliver_subject, code) in [("out", Some(10082)), ("", None)] {
             let config = serde_json::json!({"deliver_subject": deliver_subject, "max_ack_pending": 5});
             let config: Config = serde_json::from_value(config).unwrap();
-            assert_eq!(config.complete(None).err().map(|failure| failure.err_code), code);
+            assert_eq!(config.check_effect().err().map(|failure| failure.err_code), code);
         }
     }
 
