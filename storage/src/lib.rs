@@ -19,6 +19,7 @@ pub mod keys;
 mod named_tests;
 pub mod peers;
 mod reader;
+mod reread;
 pub mod roster;
 pub mod runs;
 mod size;

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::engine::{DiskUsage, Engine, ScanLimit, Table};
+use crate::reread::RereadCache;
 use crate::tail::Tails;
 use crate::writer::LogEntry;
 use crate::{Error, RowKind, keys};
@@ -34,13 +35,14 @@ const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 pub struct Reader {
     engine: Arc<dyn Engine>,
     tails: Arc<Tails>,
+    rereads: Arc<RereadCache>,
     /// See [`crate::Options::aside_pauses`].
     aside_pauses: u32,
 }
 
 impl Reader {
     pub(crate) fn new(engine: Arc<dyn Engine>, tails: Arc<Tails>, aside_pauses: u32) -> Self {
-        Reader { engine, tails, aside_pauses }
+        Reader { engine, tails, rereads: Arc::default(), aside_pauses }
     }
 
     /// The entries in `from..to`, as far as the log has them, until `max_bytes` of payload; one at least if there is
@@ -52,8 +54,8 @@ impl Reader {
         self.read(group, from..to, max_bytes, false).await
     }
 
-    /// Like `entries`, at low priority. While the store is committing, uncached entries are read in small steps with
-    /// pauses, because commits wait for the device behind every read.
+    /// Like `entries`, at low priority. While records are appended to any log, uncached entries are read in small
+    /// steps with pauses, because commits wait for the device behind every read.
     ///
     /// # Errors
     /// As `entries`.
@@ -80,14 +82,22 @@ impl Reader {
                 self.tails.stats.read(found.entries.len(), 0);
                 return Ok(found.entries);
             }
-            let aside = aside && found.busy && self.aside_pauses > 0;
-            let bytes = if aside { max_bytes.min(ASIDE_BYTES) } else { max_bytes };
+            if aside && let Some(entry) = self.rereads.get((group, found.edited), found.cold.start) {
+                self.tails.stats.read(1, 0);
+                return Ok(vec![entry]);
+            }
+
+            let pauses = aside && found.busy && self.aside_pauses > 0;
+            let bytes = if pauses { max_bytes.min(ASIDE_BYTES) } else { max_bytes };
             let range = found.cold.clone();
             let since = Instant::now();
             let cold = self.blocking(move |engine| read_log(engine, group, range, bytes)).await?;
             if self.tails.edited(group) == found.edited {
                 let cold = cold?;
                 if aside {
+                    self.rereads.keep((group, found.edited), &cold);
+                }
+                if pauses {
                     self.pause(bytes_of(&cold), since.elapsed()).await;
                 }
                 return self.join(group, found.cold, cold, found.entries, max_bytes);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
+use model::command::Tag;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ const SLICE_BYTES: usize = size_of::<Bytes>() + 8;
 /// The newest entries of a log that are read at a start to learn their mean size.
 const SAMPLE: ScanLimit = ScanLimit { bytes: 64 << 10, rows: 16 };
 
-/// A store without a commit for so long is idle.
+/// A store that got no records for so long has no producers. Consumers commit too, but would wait for themselves.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// All logs of a node.
@@ -46,8 +47,8 @@ struct Inner {
     budget: usize,
     /// Every submission up to this number is written.
     flushed: u64,
-    /// When the last batch was written.
-    flushed_at: Option<Instant>,
+    /// When records were last submitted.
+    appended_at: Option<Instant>,
 }
 
 /// One log.
@@ -99,7 +100,7 @@ pub(crate) struct Found {
     pub(crate) cold: Range<u64>,
     pub(crate) entries: Vec<LogEntry>,
     pub(crate) edited: u64,
-    /// Whether the store has committed within `IDLE_AFTER`.
+    /// Whether the store got records within `IDLE_AFTER`.
     pub(crate) busy: bool,
 }
 
@@ -123,7 +124,8 @@ impl Tails {
             from = keys::log_end(group);
             groups.insert(group, Tail::load(engine, group, first)?);
         }
-        let inner = Inner { groups, by_age: BTreeSet::new(), clock: 0, bytes: 0, budget, flushed: 0, flushed_at: None };
+        let inner =
+            Inner { groups, by_age: BTreeSet::new(), clock: 0, bytes: 0, budget, flushed: 0, appended_at: None };
         Ok(Tails { inner: Mutex::new(inner), stats: Arc::default() })
     }
 
@@ -142,6 +144,9 @@ impl Tails {
         inner.ensure(group);
         let marks = inner.grow(group, &entries);
         let submission = queue.submit(Change::Append { group, entries: entries.clone(), marks }, done)?;
+        if entries.iter().any(|entry| entry.payload.header().is_ok_and(|header| header.tag == Tag::Append)) {
+            inner.appended_at = Some(Instant::now());
+        }
         inner.append(group, entries, submission);
         self.show(&inner);
         Ok(())
@@ -169,7 +174,6 @@ impl Tails {
     pub(crate) fn flushed(&self, number: u64) {
         let mut inner = self.inner.lock();
         inner.flushed = number;
-        inner.flushed_at = Some(Instant::now());
         inner.evict();
         self.show(&inner);
     }
@@ -201,7 +205,7 @@ impl Tails {
                 fits.then(|| slot.entry.clone())
             })
             .collect();
-        let busy = inner.flushed_at.is_some_and(|at| at.elapsed() < IDLE_AFTER);
+        let busy = inner.appended_at.is_some_and(|at| at.elapsed() < IDLE_AFTER);
         Found { cold, entries, edited: tail.edited, busy }
     }
 

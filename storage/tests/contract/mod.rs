@@ -1,4 +1,5 @@
 //! What the store promises on any engine.
+mod backlog;
 mod conformance;
 mod random;
 mod store;

@@ -98,7 +98,7 @@ keys! {
     "storage.disk_free_bytes_min" node.storage.disk_free_bytes_min as ByteSize: "appends are refused below this much free disk space";
     "storage.compaction_bytes_per_second" node.storage.compaction_bytes_per_second as ByteSize: "what compaction may read and write; 0 is no limit";
     "storage.compaction_memory" node.storage.compaction_memory as ByteSize: "memory for the keys of one compaction pass; the default holds about 700,000 keys";
-    "storage.old_reads_pause" node.storage.old_reads_pause: "pauses of consumers that read old records beside commits, as a multiple of each read, at most 10 ms a pause; 0 = none";
+    "storage.old_reads_pause" node.storage.old_reads_pause: "pauses of consumers that read old records beside producers, as a multiple of each read, at most 10 ms a pause; 0 = none";
     "storage.retention_check" node.storage.retention_check: "interval between retention checks";
     "raft.node_heartbeat" node.raft.node_heartbeat: "interval between heartbeats of nodes";
     "raft.node_dead_after" node.raft.node_dead_after: "a node that is silent for this long counts as dead";

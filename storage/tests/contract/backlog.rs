@@ -1,0 +1,53 @@
+//! What a consumer of old entries costs.
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::command::{Payload, Tag};
+use storage::engine::sim::SimDisk;
+use storage::{LogEntry, Options, Reader, Writer};
+use tokio::time::{Instant, sleep};
+
+use crate::support::{GROUP, append, entries, truncate};
+
+const ENTRY_BYTES: usize = 300_000;
+
+/// A log of 40 large entries, of which none is cached. Its producer is gone.
+async fn backlog() -> (Writer, Reader) {
+    let options = Options { tail_bytes: 0, ..Options::default() };
+    let (writer, reader) = storage::open(SimDisk::new(1).open(), options).unwrap();
+    append(&writer, GROUP, entries(1..=40, 1, ENTRY_BYTES)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    (writer, reader)
+}
+
+async fn term_at(reader: &Reader, index: u64) -> u64 {
+    reader.entries_aside(GROUP, index, index + 1, 0).await.unwrap()[0].term
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_does_not_pause_for_its_own_commits() {
+    let (writer, reader) = backlog().await;
+    let take = Payload::command(Tag::StreamBatch, 0, Bytes::new());
+    append(&writer, GROUP, vec![LogEntry { index: 41, term: 1, payload: take }]).await.unwrap();
+
+    let since = Instant::now();
+    assert_eq!(reader.entries_aside(GROUP, 1, 11, usize::MAX).await.unwrap().len(), 10);
+    assert_eq!(since.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_entry_is_read_once_until_it_is_cut_or_displaced() {
+    let (writer, reader) = backlog().await;
+    let reads = || writer.stats().cold_entries.load(Relaxed);
+    assert_eq!((term_at(&reader, 40).await, term_at(&reader, 40).await, reads()), (1, 1, 1));
+
+    truncate(&writer, GROUP, Some(39)).await.unwrap();
+    append(&writer, GROUP, entries(40..=40, 2, ENTRY_BYTES)).await.unwrap();
+    assert_eq!((term_at(&reader, 40).await, reads()), (2, 2));
+
+    for index in 1..=40 {
+        term_at(&reader, index).await;
+    }
+    assert_eq!(reads(), 42);
+}
