@@ -1,5 +1,6 @@
 //! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
 //! own node takes them, with the subscriber's rights. Several subscribers wait in the cursor's line.
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,7 +89,12 @@ async fn deliver(
     let mut unasked_bytes = 0;
     let mut has_asked = false;
     while flow.is_wanted() {
-        let round = match source.round(Demand { messages: count, bytes: None, may_wait: true }).await {
+        let round = tokio::select! {
+            biased;
+            round = source.round(Demand { messages: count, bytes: None, may_wait: true }) => round,
+            never = keep_in_use(flow, consumer) => match never {},
+        };
+        let round = match round {
             Err(StreamError::Unavailable(_)) => continue,
             round => round?,
         };
@@ -108,6 +114,15 @@ async fn deliver(
         }
     }
     Ok(())
+}
+
+/// Keeps the consumer from expiring while a round waits for a slow client, whose place in the line lapses.
+async fn keep_in_use(flow: &Flow<'_>, consumer: &Consumer) -> Infallible {
+    loop {
+        sleep(AGAIN).await;
+        let Ok(permit) = flow.permit(consumer) else { continue };
+        let _the_next_take_tells = Box::pin(flow.client.cursors().settle_leases(&permit, &[])).await;
+    }
 }
 
 /// Waits until the client has answered the last request of flow control, and keeps the consumer from expiring.

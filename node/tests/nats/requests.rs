@@ -6,7 +6,7 @@ use node::seams::formats::Formats;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::jobs::{put_consumer, start_with_jobs};
+use super::jobs::{put_consumer, start_with_formats, start_with_jobs};
 use crate::support::node::start_with_doors;
 
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
@@ -125,6 +125,36 @@ async fn pending_messages_do_not_keep_a_push_consumer_that_has_lost_its_subscrib
         assert!(left.elapsed() < Duration::from_secs(30), "the consumer has not expired");
         sleep(Duration::from_millis(100)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_consumer_does_not_expire_while_its_subscriber_is_behind() {
+    let (node, mut client) = start_with_formats(Formats::OURS, 0).await;
+    // More than the sockets hold.
+    for _ in 0..24 {
+        client.request(Message::new("jobs.large", &"x".repeat(512 << 10))).unwrap();
+    }
+    let [mut slow, mut other] = [(); 2].map(|()| Nats::anonymous(node.running.nats_address().unwrap()).unwrap());
+    slow.subscribe("pushed workers");
+    slow.flush().unwrap();
+    let config = json!({
+        "deliver_subject": "pushed", "deliver_group": "workers", "ack_policy": "explicit",
+        "inactive_threshold": 3_000_000_000_i64,
+    });
+    put_consumer(&mut client, "crew", config);
+    slow.receive().unwrap();
+    sleep(Duration::from_millis(500)).await;
+
+    other.subscribe("pushed workers");
+    while client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_pending"] != 0 {
+        other.flush().unwrap();
+    }
+    // The slow member misses its turn, so the other one is the last to leave the line.
+    sleep(Duration::from_secs(1)).await;
+    drop(other);
+
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(client.ask("STREAM.INFO.jobs", &json!({}))["state"]["consumer_count"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
