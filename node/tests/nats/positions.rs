@@ -3,6 +3,8 @@ use std::future::ready;
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};
+use node::access::Permit;
+use node::queues::SeekTo;
 use node::seams::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
@@ -68,4 +70,16 @@ async fn waiting_pulls_keep_their_order_through_an_update_and_a_deletion() {
     sleep(Duration::from_millis(100)).await;
     client.request(Message::new("jobs.2", "2")).unwrap();
     assert_eq!(workers[0].receive().unwrap().body, "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peek_and_a_seek_show_only_what_the_filter_passes() {
+    let (node, mut client) = start_with_formats(Formats::OURS, 3).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "filter_subject": "jobs.2"}));
+    let queues = &node.rooms().queues;
+    let cursor = Permit::node(queues.stream("jobs").unwrap().unwrap().cursor("crew"));
+
+    let peeked = queues.cursors().peek_cursor(&cursor, 0, 10).await.unwrap();
+    assert_eq!(peeked.iter().map(|message| message.offset).collect::<Vec<_>>(), [1]);
+    assert_eq!(queues.cursors().move_cursor(&cursor, SeekTo::Start, false).await.unwrap().unread_after, 1);
 }

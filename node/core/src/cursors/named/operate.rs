@@ -76,7 +76,7 @@ pub struct CursorMove {
     pub offset: i64,
     /// The unread messages before the move; 0 for a new cursor.
     pub unread_before: u64,
-    /// The unread messages after the move.
+    /// The unread messages after the move. A dry run ignores the cursor's filter.
     pub unread_after: u64,
 }
 
@@ -186,14 +186,17 @@ impl Cursors {
         to: SeekTo,
         dry_run: bool,
     ) -> Result<CursorMove, CursorError> {
-        let unread_before = self.existing(cursor).await?.unread;
-        let planned = self.plan_move(cursor, to).await?;
-        if !dry_run {
-            self.seek_cursor(cursor, CursorStart::Offset(planned.offset))
-                .await
-                .map_err(|error| cursor.failed(error))?;
+        let before = self.existing(cursor).await?;
+        let mut moved = CursorMove { unread_before: before.unread, ..self.plan_move(cursor, to).await? };
+        if dry_run {
+            return Ok(moved);
         }
-        Ok(CursorMove { unread_before, ..planned })
+
+        self.seek_cursor(cursor, CursorStart::Offset(moved.offset)).await.map_err(|error| cursor.failed(error))?;
+        if before.rules.leases.is_some_and(|leases| !leases.subjects.is_empty()) {
+            moved.unread_after = self.existing(cursor).await?.unread;
+        }
+        Ok(moved)
     }
 
     /// A position becomes an offset once, so that a call which is repeated skips nothing more.

@@ -11,6 +11,7 @@ use crate::cursors::page::PAGE_BYTES;
 use crate::cursors::{Cursors, PEEK_MAX};
 use crate::peer::cursors::{CursorMessage, CursorMessageState};
 use crate::peer::refusal::RemoteError;
+use crate::peer::streams::CallError;
 
 impl Cursors {
     /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
@@ -22,15 +23,14 @@ impl Cursors {
         count: usize,
     ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
         let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(RemoteError::NotLeader)?;
-        let found = local.raft().partition(|machine| {
+        let count = count.min(PEEK_MAX);
+        let searched = Box::pin(self.search_unread(log, name, from, count)).await.map_err(RemoteError::failed)?;
+        let of_cursor = local.raft().partition(|machine| {
             let (_, cursor) = machine.stream().cursor(name)?;
-            Some(first_messages(cursor, machine, from, count.min(PEEK_MAX)))
+            Some(first_messages(cursor, machine, searched.clone(), from, count))
         });
-        let found = match found.flatten() {
-            None => Box::pin(self.reader_messages(log, name, from, count.min(PEEK_MAX))).await?,
-            found => found,
-        };
-        let Some(mut messages) = found else { return Ok(None) };
+        let of_reader = || Some(searched?.into_iter().map(|offset| bare(offset, CursorMessageState::Unread)).collect());
+        let Some(mut messages) = of_cursor.flatten().or_else(of_reader) else { return Ok(None) };
 
         let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
         let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
@@ -50,16 +50,19 @@ impl Cursors {
         Ok(Some(messages))
     }
 
-    async fn reader_messages(
+    /// The unread offsets of a reader, or of a cursor with a filter.
+    async fn search_unread(
         &self,
         log: GroupId,
         name: &str,
         from: i64,
         count: usize,
-    ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
+    ) -> Result<Option<Vec<i64>>, CallError> {
         let Some(handle) = self.0.leaders.lock().get(&log).cloned() else { return Ok(None) };
-        let offsets = self.peek_reader(&handle, name, from, count).await.map_err(RemoteError::failed)?;
-        Ok(offsets.map(|offsets| offsets.into_iter().map(|offset| bare(offset, CursorMessageState::Unread)).collect()))
+        match self.peek_reader(&handle, name, from, count).await? {
+            None => self.peek_passing(&handle, name, from, count).await,
+            found => Ok(found),
+        }
     }
 }
 
@@ -76,14 +79,20 @@ fn bare(offset: i64, state: CursorMessageState) -> CursorMessage {
 }
 
 /// By offset, without records. A pending message that a seek has also made unread counts as pending.
-fn first_messages(cursor: &Cursor, machine: &PartitionMachine, from: i64, count: usize) -> Vec<CursorMessage> {
+fn first_messages(
+    cursor: &Cursor,
+    machine: &PartitionMachine,
+    passing: Option<Vec<i64>>,
+    from: i64,
+    count: usize,
+) -> Vec<CursorMessage> {
     let offsets = |(first, end): (i64, i64)| {
         let present = machine.stream().present(first.max(from).max(machine.log_start()), end);
         present.flat_map(|(first, end)| first..end)
     };
 
     let mut messages = BTreeMap::new();
-    for offset in cursor.unread(machine.extent()).flat_map(offsets).take(count) {
+    for offset in passing.unwrap_or_else(|| cursor.unread(machine.extent()).flat_map(offsets).take(count).collect()) {
         messages.insert(offset, bare(offset, CursorMessageState::Unread));
     }
     for offset in cursor.died().flat_map(offsets).take(count) {

@@ -78,6 +78,26 @@ impl Cursors {
         })
     }
 
+    /// The first unread offsets from `from` on that pass the cursor's filter; `None` if it has none.
+    pub(in crate::cursors) async fn peek_passing(
+        &self,
+        handle: &Handle,
+        name: &str,
+        from: i64,
+        count: usize,
+    ) -> Result<Option<Vec<i64>>> {
+        let found = handle.machine(|machine| {
+            let (which, cursor) = machine.stream().cursor(name).filter(|(_, cursor)| !cursor.filter().is_empty())?;
+            Some((which, cursor.filter().to_vec(), machine.next_offset()))
+        })?;
+        let Some((which, patterns, end)) = found else { return Ok(None) };
+
+        let first = handle.first_unread(which, from..end)?.unwrap_or(end);
+        let mut offsets = self.matching(handle, &patterns, first..end, count, false).await?.offsets;
+        handle.named(which, |cursor, machine| offsets.retain(|offset| cursor.is_unread(*offset, machine.extent())))?;
+        Ok(Some(offsets))
+    }
+
     /// Counts the unread messages at the beginning of `span`.
     async fn read_stretch(
         &self,
