@@ -31,6 +31,7 @@ pub mod size;
 pub mod stream;
 pub mod subject;
 pub mod tally;
+pub mod transaction;
 
 pub use ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
 pub use machine::{At, Effect, Out, Reply, Write};

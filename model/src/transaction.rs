@@ -1,0 +1,39 @@
+//! What a coordinator and the participants of a Kafka transaction tell each other (ADR 032). A participant is a
+//! partition, or the shard of a group whose offsets the transaction commits.
+//! Invariant: each step names its transaction's number, so that a repeated, late or stale step changes nothing.
+
+use serde::{Deserialize, Serialize};
+
+/// One incarnation of a producer. A higher epoch fences all lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProducerEpoch {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    Abort,
+    Commit,
+}
+
+/// The coordinator's word that a participant belongs to an open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Begin {
+    /// The index of the shard's entry that opened the transaction.
+    pub number: u64,
+    /// The coordinator: a partition of `__consumer_offsets`.
+    pub shard: i32,
+    /// Of the transactional id. A writer must name that id, and so have the right to it.
+    pub digest: u128,
+}
+
+/// The coordinator's decision, which a marker carries to a participant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct End {
+    /// As in [`Begin`].
+    pub number: u64,
+    pub outcome: Outcome,
+    /// The participant refuses lower epochs of the producer from here on.
+    pub next_epoch: i16,
+}
