@@ -250,7 +250,7 @@ impl Screen {
                 text += &format!("try:  echo hi | flotilla topic produce hello -b {}\n", member.kafka);
                 text += &format!("      kcat -b {} -L  ·  {}\n", member.kafka, member.admin);
                 if let Some((_, port)) = member.redis.as_ref().and_then(|address| address.rsplit_once(':')) {
-                    text += &format!("      redis-cli -p {port} XADD jobs '*' task hi\n");
+                    text += &format!("      redis-cli -p {port} XADD visits '*' page home\n");
                 }
                 if let Some(address) = &member.nats {
                     text += &format!("      nats -s {address} pub greetings hi\n");
