@@ -16,7 +16,7 @@ pub enum AppendReply {
     /// A retry of a batch that is live at this offset: to the client a success.
     Duplicate {
         /// Offset of the original's first record; -1 for a dead letter or a deduplicated message, whose offset is not
-        /// kept.
+        /// kept, and for a marker whose transaction is not open.
         base_offset: i64,
     },
     /// Refused; the batch took no offset.
@@ -25,7 +25,8 @@ pub enum AppendReply {
     Identified { position: Position, is_new: bool },
 }
 
-/// Why a batch got no offset. The first five map to Kafka error codes; the others concern only queues and streams.
+/// Why a batch got no offset. The first five and the last map to Kafka error codes; the others concern only queues and
+/// streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AppendError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
@@ -47,8 +48,9 @@ pub enum AppendError {
     /// INVALID_RECORD: header fields that contradict each other; admission lets no such batch through.
     #[error("batch header is not valid")]
     InvalidRecord,
-    /// INVALID_TXN_STATE: transactional and control batches are refused until transactions exist.
-    #[error("transactional and control batches are not supported yet")]
+    /// A transactional batch without a `Begin` finds no open transaction of its epoch: the coordinator must be asked
+    /// first. Also a control batch without an `End`.
+    #[error("the partition has no open transaction of this producer and epoch")]
     Transactional,
     /// The partition is out of offsets (2^63 records).
     #[error("the log has no offsets left")]
@@ -61,6 +63,28 @@ pub enum AppendError {
     EarlyLetter,
     #[error(transparent)]
     Id(#[from] IdRefusal),
+    #[error(transparent)]
+    Transaction(#[from] TransactionRefusal),
+}
+
+/// Why a batch cannot begin or join a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum TransactionRefusal {
+    /// INVALID_TXN_STATE: the batch is late, or its `Begin` or epoch is not that of the open transaction.
+    #[error("the transaction of this batch is not open in the partition")]
+    NotOpen,
+    /// INVALID_TXN_STATE.
+    #[error("the producer has an open transaction, and the batch is not transactional")]
+    PlainBatch,
+    /// The producer must retry.
+    #[error("the producer's last transaction has yet to end in the partition")]
+    Unfinished,
+    /// NOT_ENOUGH_REPLICAS: the producer must retry.
+    #[error("the partition has as many open or aborted transactions as it may")]
+    TooMany,
+    /// INVALID_RECORD.
+    #[error("the topic belongs to a stream and takes no transactions: write to a plain topic")]
+    OwnStream,
 }
 
 impl From<BadBatch> for AppendError {

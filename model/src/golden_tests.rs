@@ -35,6 +35,7 @@ fn meta() -> MessageMeta {
         once: Some(Once { until: NOW, key: 1 << 127 | 2 }),
         surplus: true,
         id: None,
+        transaction: None,
     }
 }
 

@@ -136,6 +136,15 @@ pub const PRODUCER_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.
 pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
+/// Open transactions of one partition. Their producers are never forgotten, so half of the places stay for others.
+pub const OPEN_TRANSACTIONS_MAX: usize = PRODUCERS_PER_PARTITION_MAX / 2;
+/// Bytes of a producer's transaction in a checkpoint, at most.
+pub const TRANSACTION_ROW_BYTES: usize = 72;
+/// Aborted transactions of one partition, about 100 bytes each, from which its leader begins no transaction.
+/// Replicas differ in their number, so apply never reads this limit.
+pub const ABORTED_TRANSACTIONS_MAX: usize = 250_000;
+/// Aborted transactions from which a relocation drops their records, in any topic.
+pub const ABORTED_TRANSACTIONS_RELOCATED: usize = ABORTED_TRANSACTIONS_MAX / 2;
 
 /// Bytes of the per-message state of a log's queue, stream and named cursors together: ten for each time. Beyond it no
 /// state is added, but messages can still be acknowledged. A checkpoint holds it all, at most 1.5 times as large.
@@ -237,7 +246,7 @@ const _: () = assert!(CURSOR_BYTES_PUBLISHED < CURSOR_BYTES_FAILED && CURSOR_BYT
 const _: () = assert!(
     CURSOR_BYTES_MAX / 2 * 3 * CURSORS_PER_LOG_MAX
         + RECENT_KEYS_MAX * 32
-        + PRODUCERS_PER_PARTITION_MAX * (48 + 19 * PRODUCER_BATCHES_KEPT)
+        + PRODUCERS_PER_PARTITION_MAX * (48 + 19 * PRODUCER_BATCHES_KEPT + TRANSACTION_ROW_BYTES)
         + SOURCES_MAX * 32
         + 100_000 * 20
         < SNAPSHOT_BYTES_MAX

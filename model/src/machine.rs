@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cursor::{CursorRefusal, ackset};
 use crate::{controller, coordinator, partition, stream};
 
-pub use crate::append::{AppendError, AppendReply};
+pub use crate::append::{AppendError, AppendReply, TransactionRefusal};
 pub use crate::apply::{At, Effect};
 pub use crate::partition::{DeadBatch, DeadReason, Out, Write, WriteKind};
 

@@ -1,5 +1,5 @@
 //! The log of one topic partition: which batches live, at which offsets, in which leader epochs, from where on.
-//! Owns counters, sparse index, epochs, dead table and producers; the batches themselves stay in the Raft log.
+//! Owns counters, sparse index, epochs, dead table, producers and transactions; the batches stay in the Raft log.
 //! Invariant: `restore` of the rows written so far equals this machine. Must never panic on replicated bytes.
 
 mod batches;
@@ -12,6 +12,7 @@ mod read;
 mod reply;
 mod rows;
 mod streams;
+mod transactions;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,7 +25,11 @@ use moved::MovedTable;
 pub use moved::{MovedBatch, Relocation, moved_batches};
 pub use read::{ReadPosition, Walk};
 pub use reply::{DeadReason, Reply};
-pub use rows::{Clean, DeadBatch, Epoch, Moved, NO_TIMESTAMP, Out, Sparse, State, Write, WriteKind};
+pub use rows::{
+    AbortedTransaction, Clean, DeadBatch, Epoch, Moved, NO_TIMESTAMP, OpenTransaction, Out, Sparse, State, Write,
+    WriteKind,
+};
+use transactions::Transactions;
 
 use crate::apply::{At, Effect};
 use crate::command::{Header, Payload, Tag};
@@ -44,6 +49,7 @@ pub struct PartitionMachine {
     epochs: BTreeMap<u64, i64>,
     dead: BTreeSet<DeadBatch>,
     producers: Producers,
+    transactions: Transactions,
     moved: MovedTable,
     cursors: Cursors,
     stream: StreamState,
@@ -226,7 +232,7 @@ impl PartitionMachine {
         check!(rising, EpochMonotonic, "{:?}", self.epochs);
     }
 
-    /// Drops points and dead batches that no read can reach, a bounded number per apply.
+    /// Drops points, dead batches and aborted transactions that no read can reach, a bounded number per apply.
     fn forget_unread(&mut self, out: &mut Out) {
         let mut budget = limits::FORGET_PER_APPLY_MAX;
         budget -= self.moved.forget(self.state.log_start, budget, out);
@@ -242,6 +248,7 @@ impl PartitionMachine {
             out.writes.extend(self.dead.pop_first().map(Write::DeadGone));
             budget -= 1;
         }
+        self.forget_aborted(out);
     }
 
     fn put(&mut self, row: Write) {
@@ -258,6 +265,12 @@ impl PartitionMachine {
             Write::Moved(row) => self.moved.insert(row),
             Write::MovedGone(from) => self.moved.remove(from),
             Write::Clean(clean) => self.moved.clean = clean,
+            Write::OpenTransaction(_)
+            | Write::EndedTransaction { .. }
+            | Write::TransactionGone(_)
+            | Write::Aborted(_)
+            | Write::AbortedGone(_)
+            | Write::MarkersEnd(_) => self.transactions.put(&row),
             Write::Cursor { .. } | Write::Stream(_) => {}
             Write::Inbox { .. } | Write::InboxGone(_) | Write::Recent(_) | Write::RecentGone(_) => {}
         }

@@ -128,6 +128,7 @@ bugs! {
     ExpiryIgnoresGeneration = "a renewal keeps the generation of the deadline that it replaces (the old timer ends a renewed lock)",
     ForwardedForEachMatch = "a channel's message goes to a node once for the channel and once for each pattern (its subscribers get it twice)",
     ResendJudgedAnew = "a node's own resend of a conditional append is judged anew (SET NX loses against its first copy, and nobody wins)",
+    LateBatchOpens = "a first batch that arrives after its marker opens a transaction that nobody ends (KIP-664: readers stop for good)",
 }
 
 impl Bug {

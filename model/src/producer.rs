@@ -1,6 +1,7 @@
 //! Idempotent producers of one partition: which batch is new, a retry, out of order or fenced.
 //! The rules are Kafka's ProducerStateManager and ProducerAppendInfo (KIP-98, KIP-360).
-//! Invariant: batches and producers are bounded; age is counted in `leader_ts` only.
+//! Invariants: batches and producers are bounded; age is counted in `leader_ts` only; a producer whose transaction is
+//! open has no age, and so is never forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +16,15 @@ use crate::{check, limits};
 pub struct Producer {
     /// Given out by the controller.
     pub id: i64,
-    /// The newest epoch that wrote here.
+    /// The newest epoch that wrote here, or that a marker named.
     pub epoch: i16,
     /// The last batches of this epoch, oldest first, at most [`limits::PRODUCER_BATCHES_KEPT`].
     pub batches: Vec<ProducerBatch>,
-    /// `leader_ts` of the last live batch, ms since 1970.
+    /// `leader_ts` of the last live batch or marker, ms since 1970.
     pub last_ts: i64,
-    /// First offset of the open transaction (reserved: none until transactions exist).
+    /// First offset of the open transaction.
     pub transaction_first_offset: Option<i64>,
-    /// Epoch of the transaction coordinator (reserved: -1 until transactions exist).
+    /// Epoch of the transaction coordinator. Stored as -1, since markers are fenced by their numbers.
     pub coordinator_epoch: i32,
 }
 
@@ -63,12 +64,22 @@ fn follows(last: i32, first: i32) -> bool {
 }
 
 impl Producer {
+    fn new(id: i64, epoch: i16, last_ts: i64) -> Self {
+        Producer { id, epoch, batches: Vec::new(), last_ts, transaction_first_offset: None, coordinator_epoch: -1 }
+    }
+
+    /// The producer's place in the order of forgetting, if it has one.
+    fn age(&self) -> Option<(i64, i64)> {
+        self.transaction_first_offset.is_none().then_some((self.last_ts, self.id))
+    }
+
     fn judge(&self, facts: &BatchFacts) -> Result<SequenceCheck, AppendError> {
         if facts.producer_epoch < self.epoch {
             return Err(AppendError::InvalidProducerEpoch { epoch: facts.producer_epoch, current: self.epoch });
         }
         let first = facts.base_sequence;
-        if facts.producer_epoch > self.epoch {
+        // A marker may have begun the epoch, which then has no batch yet.
+        if facts.producer_epoch > self.epoch || self.batches.is_empty() {
             return if first == 0 {
                 Ok(SequenceCheck::New)
             } else {
@@ -126,19 +137,38 @@ impl Producers {
 
     /// Remembers a live batch that was judged [`SequenceCheck::New`].
     pub fn record(&mut self, facts: &BatchFacts, base_offset: i64, leader_ts: i64) {
-        let producer = self.by_id.entry(facts.producer_id).or_insert_with(|| Producer {
-            id: facts.producer_id,
-            epoch: facts.producer_epoch,
-            batches: Vec::new(),
-            last_ts: leader_ts,
-            transaction_first_offset: None,
-            coordinator_epoch: -1,
+        let new = Producer::new(facts.producer_id, facts.producer_epoch, leader_ts);
+        self.change(new, |producer| producer.record(facts, base_offset, leader_ts));
+    }
+
+    /// Keeps the producer of a recorded batch until its transaction ends.
+    pub(crate) fn begin_transaction(&mut self, id: i64, first_offset: i64) {
+        if let Some(producer) = self.by_id.get_mut(&id) {
+            self.by_age.remove(&(producer.last_ts, id));
+            producer.transaction_first_offset = Some(first_offset);
+        }
+    }
+
+    /// Lets the producer age again, and fences its epochs below `next_epoch`.
+    pub(crate) fn end_transaction(&mut self, id: i64, next_epoch: i16, leader_ts: i64) {
+        self.change(Producer::new(id, next_epoch, leader_ts), |producer| {
+            if next_epoch > producer.epoch {
+                producer.epoch = next_epoch;
+                producer.batches.clear();
+            }
+            producer.transaction_first_offset = None;
+            producer.last_ts = leader_ts;
         });
+    }
+
+    /// Changes the producer that has the id of `new`, or else `new`, and keeps the order of age.
+    fn change(&mut self, new: Producer, change: impl FnOnce(&mut Producer)) {
+        let producer = self.by_id.entry(new.id).or_insert(new);
         self.by_age.remove(&(producer.last_ts, producer.id));
-        producer.record(facts, base_offset, leader_ts);
-        self.by_age.insert((producer.last_ts, producer.id));
+        change(producer);
+        self.by_age.extend(producer.age());
         let (ids, ages) = (self.by_id.len(), self.by_age.len());
-        check!(ids == ages, ProducersBounded, "{ids} producers and {ages} ages");
+        check!(ages <= ids, ProducersBounded, "{ids} producers and {ages} ages");
     }
 
     /// Forgets producers silent for longer than [`limits::PRODUCER_EXPIRATION_MS`] at `leader_ts`, oldest first, and
@@ -180,14 +210,13 @@ impl Producers {
 
     pub(crate) fn restore(&mut self, producer: Producer) {
         self.remove(producer.id);
-        self.by_age.insert((producer.last_ts, producer.id));
+        self.by_age.extend(producer.age());
         self.by_id.insert(producer.id, producer);
-        check!(self.by_id.len() == self.by_age.len(), ProducersBounded, "ages and producers differ");
     }
 
     pub(crate) fn remove(&mut self, id: i64) {
-        if let Some(old) = self.by_id.remove(&id) {
-            let had = self.by_age.remove(&(old.last_ts, id));
+        if let Some(age) = self.by_id.remove(&id).and_then(|old| old.age()) {
+            let had = self.by_age.remove(&age);
             check!(had, ProducersBounded, "producer {id} had no age");
         }
     }

@@ -12,8 +12,8 @@ pub const BATCH_HEADER_BYTES: usize = 61;
 const LENGTH_PREFIX_BYTES: usize = 12;
 const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME_BIT: i16 = 0x08;
-const TRANSACTIONAL_BIT: i16 = 0x10;
-const CONTROL_BIT: i16 = 0x20;
+pub const TRANSACTIONAL_BIT: i16 = 0x10;
+pub const CONTROL_BIT: i16 = 0x20;
 
 /// The fields of one record batch that decide offsets, sequences and times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +152,19 @@ pub struct LiveBatch {
     pub bytes: Bytes,
     /// When the batch's tombstones may be removed, ms since 1970, or [`NO_HORIZON`].
     pub horizon_ms: i64,
+    pub kind: BatchKind,
+}
+
+/// What a batch is to a reader, at the moment at which it is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchKind {
+    /// A plain or committed batch. It may lie beyond the last stable offset, where a reader of committed records stops.
+    Data,
+    /// Of a transaction that has not ended.
+    Open,
+    Aborted,
+    /// The end of a transaction.
+    Marker,
 }
 
 /// The delete horizon of a batch that has no tombstones, or whose horizon is not set yet.

@@ -3,6 +3,7 @@
 //! Invariant: each step names its transaction's number, so that a repeated, late or stale step changes nothing.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// One incarnation of a producer. A higher epoch fences all lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,4 +37,19 @@ pub struct End {
     pub outcome: Outcome,
     /// The participant refuses lower epochs of the producer from here on.
     pub next_epoch: i16,
+}
+
+/// What a batch does to its producer's transaction in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Of the first batch. A later batch may repeat it, and then joins no other transaction than this one.
+    Begin(Begin),
+    /// Of a marker.
+    End(End),
+}
+
+/// The digest in [`Begin`]: half a SHA-256, so that no client can find a second id that has it.
+pub fn digest(transactional_id: &str) -> u128 {
+    let whole: [u8; 32] = Sha256::digest(transactional_id).into();
+    u128::from_be_bytes(std::array::from_fn(|place| whole[place]))
 }

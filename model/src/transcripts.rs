@@ -108,6 +108,7 @@ fn meta((ordinal, text): (usize, &str)) -> Option<MessageMeta> {
         once: words.get("once").map(|key| Once { key: key.parse().unwrap(), until: words.number("until", 0) }),
         surplus: words.plain().contains(&"surplus"),
         id: None,
+        transaction: None,
     };
     (meta != MessageMeta { ordinal: ordinal as u16, ..MessageMeta::default() }).then_some(meta)
 }

@@ -1,8 +1,9 @@
-//! The metadata of queue messages: the last part of an append entry of version 1 to 3.
+//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 3.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
 //! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
-//! `Condition` instead). From version 3 on, a trim (kind 4 and count u64, or 5 and an id) may precede kind 1 or 2.
+//! `Condition` instead). From version 3 on, a trim (kind 4 and count u64, or 5 and an id) may precede kind 1 or 2,
+//! and the step of a transaction may come last (see `write_step`).
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,12 +13,13 @@ use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
 use crate::stream::{Condition, Id, TrimStrategy, WantedId};
+use crate::transaction::{Begin, End, Outcome, Step};
 
 /// The version of an append entry whose last part is metadata.
 const WITH_META: u16 = 1;
 /// The version whose metadata may ask for ids.
 const WITH_IDS: u16 = 2;
-/// The version whose ids may name a trim, or a TTL.
+/// The version whose ids may name a trim or a TTL, and whose batches may begin or end a transaction.
 const WITH_TRIMS: u16 = 3;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
@@ -26,7 +28,7 @@ const LETTER: u8 = 8;
 const ONCE: u8 = 16;
 const SURPLUS: u8 = 32;
 const ID: u8 = 64;
-const ALL: u8 = PRIORITY | NOT_BEFORE | EXPIRES_AT | LETTER | ONCE | SURPLUS | ID;
+const TRANSACTION: u8 = 128;
 
 /// The metadata of a batch's first record. Each message of a queue is a batch of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub struct MessageMeta {
     pub surplus: bool,
     /// Set if the writer wants to learn the record's id, or chooses it.
     pub id: Option<WantedId>,
+    /// Set if the batch begins or ends a Kafka transaction.
+    pub transaction: Option<Step>,
 }
 
 /// The source of a dead letter, and the numbers of its `ackset::Sending`.
@@ -95,7 +99,8 @@ impl MessageMeta {
             | field(LETTER, self.letter.is_some())
             | field(ONCE, self.once.is_some())
             | field(SURPLUS, self.surplus)
-            | field(ID, self.id.is_some());
+            | field(ID, self.id.is_some())
+            | field(TRANSACTION, self.transaction.is_some());
         out.put_u16_le(self.ordinal);
         out.put_u8(fields);
         self.priority.into_iter().for_each(|priority| out.put_u8(priority));
@@ -112,14 +117,12 @@ impl MessageMeta {
             out.put_u128_le(key);
         }
         self.id.into_iter().for_each(|id| write_id(id, out));
+        self.transaction.into_iter().for_each(|step| write_step(step, out));
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let ordinal = u16::from_le_bytes(take(bytes)?);
         let [fields] = take(bytes)?;
-        if fields & !ALL != 0 {
-            return None;
-        }
         let mut meta = MessageMeta { ordinal, surplus: fields & SURPLUS != 0, ..MessageMeta::default() };
         if fields & PRIORITY != 0 {
             let [priority] = take(bytes)?;
@@ -143,6 +146,9 @@ impl MessageMeta {
         }
         if fields & ID != 0 {
             meta.id = Some(read_id(bytes)?);
+        }
+        if fields & TRANSACTION != 0 {
+            meta.transaction = Some(read_step(bytes)?);
         }
         Some(meta)
     }
@@ -186,6 +192,39 @@ fn read_id(bytes: &mut &[u8]) -> Option<WantedId> {
     if matches!(bytes.first().copied(), Some(1 | 2)) { Some(read_id(bytes)?.with_trim(keep)) } else { None }
 }
 
+/// Kind u8 and number u64; then shard i32 and digest u128 for a begin (kind 0), or the next epoch i16 for an abort (1)
+/// and a commit (2). All flags are taken, so a further field needs a further kind.
+fn write_step(step: Step, out: &mut BytesMut) {
+    match step {
+        Step::Begin(Begin { number, shard, digest }) => {
+            out.put_u8(0);
+            out.put_u64_le(number);
+            out.put_i32_le(shard);
+            out.put_u128_le(digest);
+        }
+        Step::End(End { number, outcome, next_epoch }) => {
+            out.put_u8(if outcome == Outcome::Abort { 1 } else { 2 });
+            out.put_u64_le(number);
+            out.put_i16_le(next_epoch);
+        }
+    }
+}
+
+fn read_step(bytes: &mut &[u8]) -> Option<Step> {
+    let [kind] = take(bytes)?;
+    let number = u64::from_le_bytes(take(bytes)?);
+    let outcome = match kind {
+        0 => {
+            let shard = i32::from_le_bytes(take(bytes)?);
+            return Some(Step::Begin(Begin { number, shard, digest: u128::from_le_bytes(take(bytes)?) }));
+        }
+        1 => Outcome::Abort,
+        2 => Outcome::Commit,
+        _ => return None,
+    };
+    Some(Step::End(End { number, outcome, next_epoch: i16::from_le_bytes(take(bytes)?) }))
+}
+
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
@@ -208,6 +247,7 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
 
 fn version_of(metas: &[MessageMeta]) -> u16 {
     let needed = metas.iter().map(|meta| match meta.id {
+        _ if meta.transaction.is_some() => WITH_TRIMS,
         None => WITH_META,
         Some(WantedId::Trimming { .. } | WantedId::NextIf(Condition { ttl: Some(_), .. })) => WITH_TRIMS,
         Some(_) => WITH_IDS,
@@ -216,8 +256,8 @@ fn version_of(metas: &[MessageMeta]) -> u16 {
 }
 
 impl Payload {
-    /// An entry of queue messages, one batch each. `metas` is in batch order, with at most one item per batch. It takes
-    /// one part of the entry, so there must be fewer batches than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
+    /// An entry of batches of which some have metadata. `metas` is in batch order, with at most one item per
+    /// batch. It takes one part, so there must be fewer batches than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
     pub fn append_queue(leader_ts: i64, flags: Flags, mut batches: Vec<Bytes>, metas: &[MessageMeta]) -> Self {
         debug_assert!(metas.is_sorted_by(|a, b| a.ordinal < b.ordinal), "{metas:?}");
         let mut part = BytesMut::new();
@@ -269,6 +309,7 @@ mod tests {
             once: Some(Once { until: 259, key: 1 << 127 | 2 }),
             surplus: true,
             id: None,
+            transaction: None,
         };
         let payload = payload(2, &[all]);
         let want = "0100 3f 03 0201000000000000 ffffffffffffffff 06040000 07000000 0900000000000000 0800000000000000 \
@@ -298,7 +339,7 @@ mod tests {
         assert_eq!(with(&[0, 0, PRIORITY, 4]).map(|metas| metas[0].priority), Some(Some(4)));
         assert_eq!(with(&[0, 0, PRIORITY]), None, "cut");
         assert_eq!(with(&[0, 0, PRIORITY, 4, 0]), None, "longer");
-        assert_eq!(with(&[0, 0, 128]), None, "an unknown field");
+        assert_eq!(with(&[0, 0, TRANSACTION, 1, 9, 0, 0, 0, 0, 0, 0, 0, 4, 0]), None, "an end in version 1");
         assert_eq!(with(&[0, 0, ID, 0]), None, "a field of a later version");
         assert_eq!(with(&[1, 0, 0]), None, "of a batch that is not there");
         assert_eq!(with(&[0, 0, 0, 0, 0, 0]), None, "two of one batch");

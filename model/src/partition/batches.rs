@@ -14,11 +14,13 @@ use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
 use crate::stream::{Audience, Block, CursorRef, IdRefusal, Position, Run, Scene, UnmetCondition, WantedId};
+use crate::transaction::{End, Step};
 use crate::{check, limits};
 
 enum Judgement {
     New(BatchFacts, Run),
     Duplicate { base_offset: i64 },
+    Marker { producer_id: i64, end: End },
 }
 
 /// An entry while it is applied, with what its accepted batches leave to do at its end.
@@ -34,6 +36,8 @@ struct Appending {
     facts: Vec<Fact>,
     /// Offset ranges of the messages that overflow their queue.
     surplus: Vec<(i64, i64)>,
+    /// Offset ranges of the markers, which are no messages.
+    markers: Vec<(i64, i64)>,
     /// Offset ranges of the records that the filter of a named cursor does not pass.
     skipped: BTreeMap<CursorRef, Vec<(i64, i64)>>,
 }
@@ -55,6 +59,7 @@ impl PartitionMachine {
                     self.identify(ids.first, meta)
                 }
                 Ok(Judgement::Duplicate { base_offset }) => self.duplicate_of(base_offset, meta),
+                Ok(Judgement::Marker { producer_id, end }) => self.accept_marker(at, producer_id, end, &mut entry, out),
                 Err(error) => AppendReply::Err(error),
             };
             if !matches!(reply, AppendReply::Ok { .. } | AppendReply::Identified { is_new: true, .. }) {
@@ -70,8 +75,7 @@ impl PartitionMachine {
     }
 
     fn begin_append(&mut self, at: At, payload: &Payload, out: &mut Out) -> Appending {
-        let expired = self.producers.forget_old(at.leader_ts);
-        out.writes.extend(expired.into_iter().map(Write::ProducerGone));
+        out.writes.extend(self.forget_producers(at));
         // Otherwise only a new deduplication key drops expired ones, and a full stream may refuse every new key.
         if self.stream.uses_spare() {
             for key in self.cursors.forget_expired(at, out) {
@@ -93,15 +97,17 @@ impl PartitionMachine {
         entry: &Appending,
     ) -> Result<Judgement, AppendError> {
         let facts = BatchFacts::read(batch).inspect_err(|_| invariants::count(InvariantId::DeadEntry))?;
-        if facts.is_transactional() || facts.is_control() {
-            return Err(AppendError::Transactional);
-        }
         if self.state.next_offset.checked_add(facts.record_count as i64).is_none() {
             return Err(AppendError::OffsetsExhausted);
         }
-        if facts.has_producer()
-            && let SequenceCheck::Duplicate { base_offset } = self.producers.judge(&facts)?
+        let step = meta.and_then(|meta| meta.transaction);
+        if let Some(Step::End(end)) = step
+            && facts.is_control()
+            && facts.record_count == 1
         {
+            return Ok(Judgement::Marker { producer_id: facts.producer_id, end });
+        }
+        if let SequenceCheck::Duplicate { base_offset } = self.judge_producer(&facts, step)? {
             return Ok(Judgement::Duplicate { base_offset });
         }
         let pending = entry.facts.len() + entry.surplus.len();
@@ -183,11 +189,7 @@ impl PartitionMachine {
     /// Gives a new batch its offsets, updates the index and the producer, and collects in `entry` what the cursors must
     /// learn.
     fn accept(&mut self, at: At, facts: &BatchFacts, meta: Option<&MessageMeta>, entry: &mut Appending, out: &mut Out) {
-        // An index point describes the log before a whole entry, so only the entry's first accepted batch can add one.
-        let is_first = self.state.next_offset == entry.base_offset;
-        if is_first {
-            self.index_entry(at.index, entry.position, out);
-        }
+        self.index_entry(at.index, entry, out);
         if facts.has_producer() {
             entry.producer_ids.insert(facts.producer_id);
         }
@@ -200,7 +202,32 @@ impl PartitionMachine {
             if meta.surplus {
                 entry.surplus.push((base_offset, base_offset + 1));
             }
+            if let Some(Step::Begin(begin)) = meta.transaction {
+                self.begin_transaction(at, facts, base_offset, begin, out);
+            }
         }
+    }
+
+    /// Gives a marker its offset if its transaction is open. Otherwise the marker is dead, and succeeds all the same. A
+    /// marker is no record: it has no part in the stream, nor in the log's largest timestamp.
+    fn accept_marker(
+        &mut self,
+        at: At,
+        producer_id: i64,
+        end: End,
+        entry: &mut Appending,
+        out: &mut Out,
+    ) -> AppendReply {
+        entry.producer_ids.insert(producer_id);
+        if !self.end_transaction(at, producer_id, end, out) {
+            return AppendReply::Duplicate { base_offset: -1 };
+        }
+
+        self.index_entry(at.index, entry, out);
+        let base_offset = self.state.next_offset;
+        self.state.next_offset += 1;
+        entry.markers.push((base_offset, base_offset + 1));
+        AppendReply::Ok { base_offset }
     }
 
     /// The reply for a new batch. If its writer asks for the id, a duplicate will get the same one.
@@ -228,13 +255,16 @@ impl PartitionMachine {
 
     /// Writes the rows of the producers, and hands the new messages to the cursors.
     fn finish_append(&mut self, at: At, entry: Appending, out: &mut Out) {
-        let evicted = self.producers.forget_old(at.leader_ts);
+        let evicted = self.forget_producers(at);
         let changed = entry.producer_ids.iter().filter_map(|id| self.producers.get(*id));
         out.writes.extend(changed.cloned().map(Write::Producer));
-        out.writes.extend(evicted.into_iter().map(Write::ProducerGone));
+        out.writes.extend(evicted);
         if self.state.next_offset > entry.base_offset {
             self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
             self.cursors.reject_surplus(at, entry.surplus, out);
+            if !entry.markers.is_empty() {
+                self.cursors.settle_gaps(at, &entry.markers, out);
+            }
 
             let mut rows = Vec::new();
             for (which, ranges) in entry.skipped {
@@ -263,10 +293,12 @@ impl PartitionMachine {
     }
 
     /// Adds a point for an entry about to get its first live batch, if the last point is far enough behind.
-    fn index_entry(&mut self, index: u64, position: u64, out: &mut Out) {
+    /// A point describes the log before a whole entry, so a later batch of the entry adds none.
+    fn index_entry(&mut self, index: u64, entry: &Appending, out: &mut Out) {
         let State { next_offset: base_offset, max_timestamp, .. } = self.state;
+        let position = entry.position;
         let far = |last: &Sparse| last.base_offset < base_offset && position - last.position >= limits::SPARSE_BYTES;
-        if !self.sparse.back().is_none_or(far) {
+        if base_offset != entry.base_offset || !self.sparse.back().is_none_or(far) {
             return;
         }
         let point = Sparse { base_offset, index, max_timestamp, position };

@@ -1,5 +1,5 @@
 //! A checkpoint is the state of a partition after one entry, so that the log up to that entry can be purged. It omits
-//! what only readers of those entries need: the sparse index, the dead batches and the moved ranges.
+//! what only readers of those entries need: the sparse index, dead batches, aborted transactions and moved ranges.
 //! Invariant: a checkpoint plus the entries after it restores the machine that took it, once that machine needs no
 //! older entry ([`PartitionMachine::is_covered_by`]).
 
@@ -77,6 +77,7 @@ impl PartitionMachine {
         if !planted::is(Bug::SnapshotWithoutProducers) {
             rows.extend(self.producers.iter().cloned().map(Write::Producer));
         }
+        rows.extend(self.transactions.latest_rows());
         if !planted::is(Bug::CheckpointForgetsMoves) {
             rows.extend(self.clean_row(None));
         }
@@ -125,6 +126,7 @@ impl PartitionMachine {
         rows.extend(self.epochs().map(Write::Epoch));
         rows.extend(self.dead.iter().copied().map(Write::Dead));
         rows.extend(self.producers.iter().cloned().map(Write::Producer));
+        rows.extend(self.transactions.latest_rows().chain(self.transactions.aborted_rows()));
         rows.extend(self.moved.rows().copied().map(Write::Moved));
         rows.extend(self.clean_row(self.moved.clean.missing));
         rows.extend(self.cursors.rows());

@@ -123,7 +123,7 @@ impl Cursors {
         }
     }
 
-    /// Settles the offsets whose records a relocation dropped.
+    /// Settles the offsets that hold no message: markers, and the records that a relocation dropped.
     pub(super) fn settle_gaps(&mut self, at: At, gaps: &[(i64, i64)], out: &mut Out) {
         self.settle_all(at, Verdict::Accept, gaps.iter().copied(), out);
     }

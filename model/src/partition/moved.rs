@@ -12,7 +12,7 @@ use super::{Clean, DeadReason, Moved, Out, PartitionMachine, Reply, Write};
 use crate::apply::At;
 use crate::check;
 use crate::command::{Flags, Payload, Tag};
-use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};
+use crate::record::{BatchFacts, BatchKind, LiveBatch, NO_HORIZON};
 
 /// Bytes in front of the horizons in the first part of the entry.
 const FIXED_BYTES: usize = 24;
@@ -46,7 +46,9 @@ fn place_of(batch: &[u8]) -> Option<(i64, LiveBatch)> {
     let base_offset = i64::from_be_bytes(*batch.first_chunk()?);
     let leader_epoch = i32::from_be_bytes(*batch.get(12..)?.first_chunk()?);
     let next_offset = base_offset.checked_add(i64::from(facts.last_offset_delta) + 1)?;
-    let place = LiveBatch { base_offset, next_offset, leader_epoch, bytes: Bytes::new(), horizon_ms: NO_HORIZON };
+    // A relocation ends at the last stable offset, and its proposer has left the aborted batches out.
+    let kind = if facts.is_control() { BatchKind::Marker } else { BatchKind::Data };
+    let place = LiveBatch { base_offset, next_offset, leader_epoch, bytes: Bytes::new(), horizon_ms: NO_HORIZON, kind };
     Some((facts.max_timestamp, place))
 }
 
@@ -208,10 +210,11 @@ impl PartitionMachine {
         // The last batch of a log stays, so that a reader's position can reach the end.
         let reaches = to < next || to == next && live.last().is_some_and(|(_, last)| last.next_offset == next);
         let within = from >= 0 && from <= end.max(self.state.log_start) && from < to && reaches;
+        let is_stable = to <= self.last_stable_offset();
         if after != moves {
             return Reply::Relocated(false);
         }
-        if !within {
+        if !within || !is_stable {
             // The range may have been deleted since the relocation was proposed.
             return if to <= self.state.log_start {
                 Reply::Relocated(false)

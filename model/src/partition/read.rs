@@ -63,6 +63,7 @@ impl PartitionMachine {
         self.moved.rows().next().is_some_and(is_passed)
             || self.sparse.get(1).is_some_and(|second| second.base_offset <= self.first_in_place())
             || self.stream.has_passed_runs(self.state.log_start)
+            || self.unread_aborted().is_some()
     }
 
     /// How far compaction has come.
@@ -271,6 +272,7 @@ impl Iterator for Walk<'_> {
                 leader_epoch,
                 bytes: batch.clone(),
                 horizon_ms: NO_HORIZON,
+                kind: self.machine.transactions.kind(&facts, base_offset),
             });
         }
         None

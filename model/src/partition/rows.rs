@@ -7,6 +7,7 @@ use crate::apply::Effect;
 use crate::cursor::{Once, ackset};
 use crate::producer::Producer;
 use crate::stream;
+use crate::transaction::{Begin, ProducerEpoch};
 
 /// Kafka's "no timestamp".
 pub const NO_TIMESTAMP: i64 = -1;
@@ -60,6 +61,18 @@ pub enum Write {
     RecentGone(u128),
     /// A row of the stream or of a named cursor, or its deletion.
     Stream(stream::Row),
+    /// A producer's latest transaction, while it is open.
+    OpenTransaction(OpenTransaction),
+    /// The same row once no transaction of the producer is open, with the highest number that has ended.
+    EndedTransaction { producer_id: i64, number: u64 },
+    /// That row is forgotten with the producer of this id.
+    TransactionGone(i64),
+    /// An aborted transaction whose records are still in their original entries.
+    Aborted(AbortedTransaction),
+    /// No read can reach the aborted transaction whose marker has this offset.
+    AbortedGone(i64),
+    /// The offset after the newest marker. One row; none if the log never had a marker.
+    MarkersEnd(i64),
 }
 
 /// Which table of a partition a [`Write`] belongs to.
@@ -73,7 +86,7 @@ pub enum WriteKind {
     Epoch,
     /// Keyed by Raft index and ordinal.
     Dead,
-    /// Keyed by producer id.
+    /// Keyed by producer id. The rows of transactions share the table, with keys of other lengths.
     Producer,
     /// Keyed by the first offset.
     Moved,
@@ -122,6 +135,13 @@ impl Write {
             }
             Write::Inbox { source, .. } | Write::InboxGone(source) => (WriteKind::Inbox, source.to_be_bytes().to_vec()),
             Write::Recent(Once { key, .. }) | Write::RecentGone(key) => (WriteKind::Recent, key.to_be_bytes().to_vec()),
+            Write::OpenTransaction(OpenTransaction { producer: ProducerEpoch { id, .. }, .. })
+            | Write::EndedTransaction { producer_id: id, .. }
+            | Write::TransactionGone(id) => (WriteKind::Producer, [&id.to_be_bytes()[..], &[0][..]].concat()),
+            Write::Aborted(AbortedTransaction { marker_offset, .. }) | Write::AbortedGone(marker_offset) => {
+                (WriteKind::Producer, [&marker_offset.to_be_bytes()[..], &[1][..]].concat())
+            }
+            Write::MarkersEnd(_) => (WriteKind::Producer, vec![0]),
         }
     }
 
@@ -130,7 +150,7 @@ impl Write {
         use Write::{Cursor, DeadGone, EpochGone, InboxGone, MovedGone, ProducerGone, RecentGone, SparseGone};
         match self {
             SparseGone(_) | EpochGone(_) | DeadGone(_) | ProducerGone(_) | MovedGone(_) => true,
-            InboxGone(_) | RecentGone(_) => true,
+            InboxGone(_) | RecentGone(_) | Write::TransactionGone(_) | Write::AbortedGone(_) => true,
             Cursor { row, .. } => row.value.is_none(),
             Write::Stream(row) => row.value.is_none(),
             _ => false,
@@ -235,4 +255,23 @@ pub struct Clean {
     /// On a replica that started from a checkpoint: the entry that it must apply before it can read the earlier
     /// records.
     pub missing: Option<u64>,
+}
+
+/// A transaction that has records in this partition, and no marker yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    pub producer: ProducerEpoch,
+    /// It may lie below the log start.
+    pub first_offset: i64,
+    pub begin: Begin,
+    /// Of the entry that holds the first batch.
+    pub leader_ts: i64,
+}
+
+/// The producer's batches from `first_offset` up to the marker are aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbortedTransaction {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub marker_offset: i64,
 }

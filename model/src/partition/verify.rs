@@ -34,6 +34,7 @@ impl PartitionMachine {
             (applied, InvariantId::AppliedMonotonic),
             (moved, InvariantId::MovedInOrder),
             (producers, InvariantId::ProducerSequenceGapless),
+            (self.transactions.fit(state.next_offset), InvariantId::OffsetNeverReassigned),
             (self.stream.fits(self.extent()), InvariantId::CursorFloor),
         ];
         holds.into_iter().find(|(holds, _)| !holds).map(|(_, id)| id).or(cursors)

@@ -188,7 +188,8 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
     let batches = vec![batch.build().expect("small"); 200];
     while room() > 0 {
         let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
-        let request = AppendRequest { partition, batches: batches.clone(), timeout: Duration::from_secs(60) };
+        let request =
+            AppendRequest { partition, batches: batches.clone(), begin: None, timeout: Duration::from_secs(60) };
         rooms.log.append(request).await.expect("records without times need no room");
         until("the surplus", async || {
             let ready = rooms.queues.cursors().counts(&queue).await.ok()?.ready;

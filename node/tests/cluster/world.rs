@@ -188,7 +188,7 @@ pub fn batch(values: &[&str]) -> Bytes {
 }
 
 pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
-    AppendRequest { partition, batches, timeout: Duration::from_secs(5) }
+    AppendRequest { partition, batches, begin: None, timeout: Duration::from_secs(5) }
 }
 
 /// Appends at whichever node leads, however often that changes.

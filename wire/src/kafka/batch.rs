@@ -5,6 +5,7 @@
 mod builder;
 mod check;
 mod header;
+mod marker;
 mod records;
 mod rewrite;
 mod thin;
@@ -17,6 +18,7 @@ use crate::compression::{Compression, CompressionError};
 pub use builder::BatchBuilder;
 pub use check::RecordFacts;
 pub use header::{BatchHeader, HEADER_BYTES, NO_PRODUCER};
+pub use marker::Marker;
 pub use records::{Header, Headers, Record, Records};
 
 /// Bytes in front of what the length field counts: base offset and length.

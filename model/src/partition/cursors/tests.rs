@@ -379,8 +379,16 @@ impl World {
             let ordinal = ordinal as u16;
             let priority = say.priority;
             let surplus_one = say.surplus;
-            let meta =
-                MessageMeta { ordinal, priority, not_before, expires_at, letter, once, surplus: surplus_one, id: None };
+            let meta = MessageMeta {
+                ordinal,
+                priority,
+                not_before,
+                expires_at,
+                letter,
+                once,
+                surplus: surplus_one,
+                ..MessageMeta::default()
+            };
             metas.push(meta);
             if !sound {
                 expected.push(AppendReply::Err(AppendError::InvalidRecord));

@@ -31,7 +31,7 @@ pub enum InvalidBatch {
     BatchCount(usize),
     #[error("clients may not write control records")]
     Control,
-    #[error("transactions are not supported yet")]
+    #[error("a transactional batch needs a producer id, and a request that names its transactional id")]
     Transactional,
     #[error("zstd needs produce version 7 or later")]
     Zstd,
@@ -46,6 +46,7 @@ pub enum InvalidBatch {
 /// Validates the batches of one request, and limits how many bytes they may decompress to.
 pub struct BatchValidator {
     allows_zstd: bool,
+    allows_transactions: bool,
     now_ms: i64,
     unpacked_left: Cell<usize>,
 }
@@ -60,13 +61,19 @@ impl BatchValidator {
     /// For the batches of a request of `bytes`, at the time `now_ms`.
     pub fn new(now_ms: i64, bytes: usize) -> Self {
         let unpacked_left = Cell::new(BATCH_BYTES_MAX.max(bytes.saturating_mul(EXPANSION_MAX)));
-        Self { allows_zstd: true, now_ms, unpacked_left }
+        Self { allows_zstd: true, allows_transactions: false, now_ms, unpacked_left }
     }
 
     /// For a producer that is too old to know zstd (KIP-110).
     #[must_use]
     pub fn without_zstd(self) -> Self {
         Self { allows_zstd: false, ..self }
+    }
+
+    /// For a Kafka producer that names a transactional id.
+    #[must_use]
+    pub fn with_transactions(self) -> Self {
+        Self { allows_transactions: true, ..self }
     }
 
     /// The one batch of a partition's records, checked: structure, CRC, size, attributes, records and their times.
@@ -104,7 +111,7 @@ impl BatchValidator {
         if header.is_control() {
             return Err(InvalidBatch::Control);
         }
-        if header.is_transactional() {
+        if header.is_transactional() && !(self.allows_transactions && header.is_idempotent()) {
             return Err(InvalidBatch::Transactional);
         }
         if !self.allows_zstd && header.compression() == Ok(Compression::Zstd) {

@@ -1,12 +1,18 @@
 //! Append: from a caller's batches to the inbox of the partition's actor, and the outcome back.
-//! Invariants: `enqueue` is the only way into an inbox. A job is queued before `append` returns, so a caller's appends
-//! keep their order.
+//! Invariants: only markers enter an inbox without the checks of `enqueue`. A job is queued before `append` returns, so
+//! a caller's appends keep their order.
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
 use model::cursor::MessageMeta;
+use model::limits::ABORTED_TRANSACTIONS_MAX;
+use model::machine::{AppendError, TransactionRefusal};
 use model::record::BatchFacts;
+use model::transaction::{self, End, ProducerEpoch, Step};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
+use wire::kafka::batch::Marker;
 
 use super::{AppendRequest, AppendResult, Log};
 use crate::base::trace::TracedOperation;
@@ -14,6 +20,9 @@ use crate::base::{Error, Leader, PartitionRef};
 use crate::router::{AppendJob, Committed, LocalPartition, Refused};
 
 type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
+
+/// How long the sender of a marker waits for its commit.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
@@ -31,21 +40,19 @@ impl Log {
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
         let local = self.appendable(partition)?;
-        let outcome = self.enqueue(&local, request.batches, None)?;
+        if request.begin.is_some() {
+            check_aborted_count(&local, &request.batches)?;
+        }
+        let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of))?;
 
         // The timeout starts with this call, not with the first poll.
         let deadline = Instant::now() + timeout;
         Ok(Box::pin(async move {
-            let appended = match timeout_at(deadline, outcome).await {
-                Ok(Ok(Ok(committed))) => {
-                    local.traffic().produced_bytes.inc_by(bytes as u64);
-                    local.traffic().produced_records.inc_by(records);
-                    Ok(appended(&local, committed))
-                }
-                Ok(Ok(Err(refused))) => Err(log.refusal(partition, refused)),
-                Ok(Err(_dropped)) => Err(Error::Unavailable("the partition failed and starts again".to_owned())),
-                Err(_elapsed) => Err(Error::Timeout),
-            };
+            let appended = log.committed(partition, outcome, deadline).await.map(|committed| {
+                local.traffic().produced_bytes.inc_by(bytes as u64);
+                local.traffic().produced_records.inc_by(records);
+                appended(&local, committed)
+            });
             if let Some(traced) = traced {
                 let offset = appended.as_ref().ok().map(|appended| appended.base_offset);
                 let result = appended.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
@@ -55,8 +62,57 @@ impl Log {
         }))
     }
 
+    /// Appends the marker of a transaction; it is enqueued by this call, and the future waits until it is applied.
+    /// Succeeds too if the transaction is not open here. Neither a full disk nor the node's budget refuses a marker,
+    /// since readers wait for it.
+    ///
+    /// # Errors
+    /// The partition does not exist, is not led here, or has not answered in time. Repeating a marker does no harm.
+    pub fn end_transaction(
+        &self,
+        partition: PartitionRef,
+        producer: ProducerEpoch,
+        end: End,
+        coordinator_epoch: i32,
+    ) -> BoxFuture<'static, Result<(), Error>> {
+        let is_commit = end.outcome == transaction::Outcome::Commit;
+        let marker = Marker { producer_id: producer.id, producer_epoch: producer.epoch, is_commit, coordinator_epoch };
+        let enqueued = self.enqueue_marker(partition, marker.build(self.clock.stamp_ms()), end);
+
+        let log = self.clone();
+        let deadline = Instant::now() + MARKER_TIMEOUT;
+        Box::pin(async move { log.committed(partition, enqueued?, deadline).await.map(drop) })
+    }
+
+    fn enqueue_marker(&self, partition: PartitionRef, marker: Bytes, end: End) -> Result<Outcome, Error> {
+        let local = self.appendable(partition)?;
+        if local.shard().is_some() {
+            return Err(Error::Rejected(AppendError::InvalidRecord));
+        }
+
+        let bytes = marker.len();
+        let admission = self.budget.admit_anyway(bytes);
+        let note = Some(note_of(Step::End(end)));
+        let (reply, outcome) = oneshot::channel();
+        local.inbox().push(AppendJob { batches: vec![marker], note, stamp: false, bytes, admission, reply });
+        Ok(outcome)
+    }
+
+    async fn committed(
+        &self,
+        partition: PartitionRef,
+        outcome: Outcome,
+        deadline: Instant,
+    ) -> Result<Committed, Error> {
+        match timeout_at(deadline, outcome).await {
+            Ok(Ok(decided)) => decided.map_err(|refused| self.refusal(partition, refused)),
+            Ok(Err(_dropped)) => Err(Error::Unavailable("the partition failed and starts again".to_owned())),
+            Err(_elapsed) => Err(Error::Timeout),
+        }
+    }
+
     /// Queues batches for a partition that is led here, if the disks and the node's budget have room for them.
-    /// `note` is the metadata of a queue's message.
+    /// `note` is the metadata of the first batch.
     pub(crate) fn enqueue(
         &self,
         local: &LocalPartition,
@@ -67,7 +123,7 @@ impl Log {
             return Err(Error::Unavailable(why.to_owned()));
         }
         if batches.is_empty() || local.shard().is_some() {
-            return Err(Error::Rejected(model::machine::AppendError::InvalidRecord));
+            return Err(Error::Rejected(AppendError::InvalidRecord));
         }
 
         let image = self.image();
@@ -97,6 +153,21 @@ impl Log {
             Refused::Stopped(why) => Error::Unavailable(why),
         }
     }
+}
+
+fn note_of(step: Step) -> MessageMeta {
+    MessageMeta { transaction: Some(step), ..MessageMeta::default() }
+}
+
+/// Refuses a new transaction while the partition remembers too many aborted ones. Replicas differ in that number, so
+/// apply cannot judge it.
+fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), AppendError> {
+    let first = batches.first().and_then(|batch| BatchFacts::read(batch).ok());
+    let is_refused = local.raft().partition(|machine| {
+        let is_open = first.is_some_and(|facts| machine.open_transaction(facts.producer_id).is_some());
+        !is_open && machine.aborted_count() >= ABORTED_TRANSACTIONS_MAX
+    });
+    if is_refused == Some(true) { Err(TransactionRefusal::TooMany.into()) } else { Ok(()) }
 }
 
 fn records_in(batch: &Bytes) -> u64 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::command::Payload;
 use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
-use model::record::LiveBatch;
+use model::record::{BatchKind, LiveBatch};
 use raft::ProposeError;
 use tokio::time::{Instant, sleep};
 use wire::kafka::Batch;
@@ -100,14 +100,16 @@ impl Log {
         Ok(found)
     }
 
-    /// The timestamp of the first record from `offset` on.
+    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted.
     ///
     /// # Errors
     /// The log cannot be read.
     pub(crate) async fn timestamp_at(&self, local: &LocalPartition, offset: i64) -> Result<Option<i64>, Error> {
         let (bounds, mut found) = (bounds(local)?, None);
         let look = |batch: LiveBatch| {
-            found = first_in(&batch, i64::MIN, offset);
+            if batch.kind != BatchKind::Aborted {
+                found = first_in(&batch, i64::MIN, offset);
+            }
             if found.is_none() { Step::Next } else { Step::StopAfter }
         };
         self.scan_kept(local, offset, bounds.applied, 0, look).await?;
@@ -127,7 +129,7 @@ impl Log {
         let mut best: Option<(i64, LiveBatch)> = None;
         let look = |batch: LiveBatch| {
             let newest = Batch::take(&mut batch.bytes.clone()).map_or(i64::MIN, |view| view.header().max_timestamp);
-            let readable = batch.next_offset > bounds.log_start;
+            let readable = batch.next_offset > bounds.log_start && batch.kind != BatchKind::Marker;
             if readable && best.as_ref().is_none_or(|(timestamp, _)| newest > *timestamp) {
                 best = Some((newest, batch));
             }
@@ -195,9 +197,9 @@ fn at(local: &LocalPartition, offset: i64) -> OffsetAt {
     OffsetAt { offset, timestamp: -1, leader_epoch: crate::base::epoch_of(epoch) }
 }
 
-/// The first record of a batch with a timestamp of at least `timestamp`, not below `log_start`.
+/// The first record of a batch with a timestamp of at least `timestamp`, not below `log_start`. A marker has none.
 fn first_in(batch: &LiveBatch, timestamp: i64, log_start: i64) -> Option<OffsetAt> {
-    if batch.next_offset <= log_start {
+    if batch.next_offset <= log_start || batch.kind == BatchKind::Marker {
         return None;
     }
     let view = Batch::take(&mut batch.bytes.clone()).ok()?;

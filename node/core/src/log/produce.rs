@@ -84,7 +84,7 @@ impl Log {
 
         let rules = self.0.rules.rules(image, &topic, self.node_id());
         let batch = admission.check(records, rules, self.0.access.only_user_id(writer))?;
-        Ok(AppendRequest { partition, batches: vec![batch], timeout })
+        Ok(AppendRequest { partition, batches: vec![batch], begin: None, timeout })
     }
 
     /// Chooses the partition of a single record, and checks the record as that partition's leader will.

@@ -20,6 +20,9 @@ const END_DEADLINE: std::time::Duration = std::time::Duration::from_millis(500);
 pub(crate) struct Bounds {
     pub(crate) log_start: i64,
     pub(crate) high_watermark: i64,
+    /// A reader of committed records stops here, and reads this before it scans. Only a leader that knows its end may
+    /// report it.
+    pub(crate) last_stable: i64,
     pub(crate) applied: u64,
     /// Compaction has moved or dropped the records below this offset.
     pub(crate) clean_end: i64,
@@ -116,11 +119,12 @@ pub(crate) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
     let read = local.raft().partition(|machine| Bounds {
         log_start: machine.log_start(),
         high_watermark: machine.high_watermark(),
+        last_stable: machine.last_stable_offset(),
         applied: machine.applied().0,
         clean_end: machine.clean().end,
     });
     // A coordinator shard holds no records, and reads as an empty log.
-    let empty = Bounds { log_start: 0, high_watermark: 0, applied: 0, clean_end: 0 };
+    let empty = Bounds { log_start: 0, high_watermark: 0, last_stable: 0, applied: 0, clean_end: 0 };
     read.or_else(|| local.shard().map(|_| empty)).ok_or(Error::UnknownPartition)
 }
 

@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::transaction::Begin;
 
 use crate::access::{Permit, Read};
 use crate::base::{Leader, PartitionRef};
@@ -12,6 +13,9 @@ pub struct AppendRequest {
     pub partition: PartitionRef,
     /// Verified v2 batches (length, magic, CRC, counts: the caller's admission), verbatim, in order.
     pub batches: Vec<Bytes>,
+    /// The coordinator's word that the first batch belongs to this transaction. Without it, a transactional batch joins
+    /// the transaction that is open in its epoch when the batch is applied.
+    pub begin: Option<Begin>,
     /// How long the caller waits for the commit.
     pub timeout: Duration,
 }

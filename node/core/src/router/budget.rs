@@ -34,6 +34,12 @@ impl AppendBudget {
         (before < self.bytes * (1 + QUEUE_FACTOR)).then_some(admission)
     }
 
+    /// Like [`Self::admit`], for a marker, which is never refused.
+    pub fn admit_anyway(&self, bytes: usize) -> Admission {
+        self.admitted.fetch_add(bytes, Ordering::Relaxed);
+        Admission { admitted: self.admitted.clone(), bytes }
+    }
+
     /// Waits for `bytes` of the budget, capped at the whole budget. Dropping the permit releases them.
     pub async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let permits = u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX);
@@ -62,7 +68,9 @@ mod tests {
         let held: Vec<_> = (0..3).map(|_| budget.admit(100).unwrap()).collect();
         assert!(budget.admit(1).is_none());
         assert_eq!(budget.admitted_bytes(), 300);
-        drop(held);
+        let marker = budget.admit_anyway(78);
+        assert_eq!(budget.admitted_bytes(), 378);
+        drop((held, marker));
         assert!(budget.admit(1).is_some());
         let all = budget.take(1_000).await.unwrap();
         assert!(futures::poll!(Box::pin(budget.take(1))).is_pending());

@@ -1,12 +1,13 @@
 //! The queue of appends in front of a partition actor. Bounded in bytes by the admission that every job carries.
 //! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach
-//! the threshold that it has set.
+//! the threshold that it has set, or a marker arrives.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use model::NodeId;
 use model::cursor::MessageMeta;
 use model::machine::AppendError;
+use model::transaction::Step;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -16,7 +17,7 @@ use super::budget::Admission;
 pub struct AppendJob {
     /// Verified batches.
     pub batches: Vec<Bytes>,
-    /// The metadata of the first batch, if that is a queue message.
+    /// The metadata of the first batch, if that is a queue message, or begins or ends a transaction.
     pub note: Option<MessageMeta>,
     /// Stamp the leader's time on each batch (`message.timestamp.type=LogAppendTime`).
     pub stamp: bool,
@@ -25,6 +26,12 @@ pub struct AppendJob {
     /// Held until the outcome is known.
     pub admission: Admission,
     pub reply: oneshot::Sender<Result<Committed, Refused>>,
+}
+
+impl AppendJob {
+    fn is_marker(&self) -> bool {
+        matches!(self.note, Some(MessageMeta { transaction: Some(Step::End(_)), .. }))
+    }
 }
 
 /// The outcome of a committed job.
@@ -65,6 +72,8 @@ pub struct Inbox {
 struct Inner {
     jobs: VecDeque<AppendJob>,
     bytes: usize,
+    /// The queued markers. They never linger, since readers and the producer's next transaction wait for them.
+    markers: usize,
     /// The actor is woken when the queued bytes reach this threshold.
     wanted: usize,
     signalled: bool,
@@ -76,9 +85,11 @@ impl Inbox {
     pub fn push(&self, job: AppendJob) {
         let mut inner = self.inner.lock();
         let before = inner.bytes;
+        let is_marker = job.is_marker();
+        inner.markers += usize::from(is_marker);
         inner.bytes += job.bytes;
         inner.jobs.push_back(job);
-        if before < inner.wanted && inner.bytes >= inner.wanted {
+        if is_marker || (before < inner.wanted && inner.bytes >= inner.wanted) {
             inner.signalled = false;
         }
         inner.wake();
@@ -103,11 +114,11 @@ impl Inbox {
         self.inner.lock().bytes
     }
 
-    /// Whether at least `bytes` are queued. Also sets `bytes` as the threshold for waking the actor.
+    /// Whether a marker or at least `bytes` are queued. Also sets `bytes` as the threshold for waking the actor.
     pub fn has(&self, bytes: usize) -> bool {
         let mut inner = self.inner.lock();
         inner.wanted = bytes;
-        inner.bytes >= bytes
+        inner.bytes >= bytes || inner.markers > 0
     }
 
     /// Takes jobs from the front, at least one if any waits, until they hold `max_bytes` or `max_batches`. When nothing
@@ -126,6 +137,7 @@ impl Inbox {
             taken.extend(inner.jobs.pop_front());
         }
         inner.bytes -= taken.iter().map(|job| job.bytes).sum::<usize>();
+        inner.markers -= taken.iter().filter(|job| job.is_marker()).count();
         if inner.jobs.is_empty() {
             inner.signalled = false;
         }

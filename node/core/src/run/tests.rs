@@ -92,7 +92,7 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
     rooms
         .log
-        .append(AppendRequest { partition, batches: vec![batch.build().unwrap()], timeout: ATTEMPT })
+        .append(AppendRequest { partition, batches: vec![batch.build().unwrap()], begin: None, timeout: ATTEMPT })
         .await
         .ok()?;
 

@@ -3,6 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::header::{CONTROL, TRANSACTIONAL};
 use super::{BatchError, BatchHeader, HEADER_BYTES, LENGTH_PREFIX_BYTES, NO_PRODUCER, Result, joined};
 use crate::compression::Compression;
 
@@ -10,6 +11,8 @@ use crate::compression::Compression;
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     compression: Compression,
+    /// Those besides the compression.
+    attributes: i16,
     producer: (i64, i16, i32),
     records: BytesMut,
     scratch: BytesMut,
@@ -24,6 +27,7 @@ impl BatchBuilder {
     pub fn new(compression: Compression) -> Self {
         Self {
             compression,
+            attributes: 0,
             producer: (NO_PRODUCER, -1, -1),
             records: BytesMut::new(),
             scratch: BytesMut::new(),
@@ -37,6 +41,18 @@ impl BatchBuilder {
     #[must_use]
     pub const fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.producer = (id, epoch, base_sequence);
+        self
+    }
+
+    /// Makes it a batch of its producer's transaction.
+    #[must_use]
+    pub const fn transactional(mut self) -> Self {
+        self.attributes = TRANSACTIONAL;
+        self
+    }
+
+    pub(super) const fn control(mut self) -> Self {
+        self.attributes = TRANSACTIONAL | CONTROL;
         self
     }
 
@@ -111,7 +127,7 @@ impl BatchBuilder {
             length: i32::try_from(bytes - LENGTH_PREFIX_BYTES).map_err(too_large)?,
             leader_epoch: -1,
             crc: 0,
-            attributes: self.compression as i16,
+            attributes: self.attributes | self.compression as i16,
             last_offset_delta: self.count - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,

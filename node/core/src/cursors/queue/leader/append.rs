@@ -145,7 +145,17 @@ impl Handle {
         });
         let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
         let id = id.map(|id| self.needed_of(id));
-        MessageMeta { ordinal: 0, priority, not_before, expires_at, letter, once, surplus: false, id }
+        MessageMeta {
+            ordinal: 0,
+            priority,
+            not_before,
+            expires_at,
+            letter,
+            once,
+            surplus: false,
+            id,
+            transaction: None,
+        }
     }
 }
 

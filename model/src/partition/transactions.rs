@@ -1,0 +1,273 @@
+//! The Kafka transactions of one partition: each producer's latest one, and the aborted ones that a read can reach.
+//! Invariants: a producer's row lives as long as its sequences do; every record of an open transaction lies at or above
+//! the last stable offset. Checkpoints omit the aborted rows, so no reply and no other row may depend on them.
+
+use std::collections::BTreeMap;
+
+use super::{AbortedTransaction, Extent, OpenTransaction, Out, PartitionMachine, Write};
+use crate::append::{AppendError, TransactionRefusal};
+use crate::apply::At;
+use crate::limits;
+use crate::planted::{self, Bug};
+use crate::producer::SequenceCheck;
+use crate::record::{BatchFacts, BatchKind};
+use crate::transaction::{Begin, End, Outcome, ProducerEpoch, Step};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Transactions {
+    /// By producer id.
+    open: BTreeMap<i64, OpenTransaction>,
+    /// The same by first offset.
+    open_by_offset: BTreeMap<i64, OpenTransaction>,
+    /// The highest number of each producer that has no open transaction.
+    ended: BTreeMap<i64, u64>,
+    /// By marker offset.
+    aborted: BTreeMap<i64, AbortedTransaction>,
+    /// The first offset of each of those, by producer id and marker offset.
+    aborted_by_producer: BTreeMap<(i64, i64), i64>,
+    markers_end: i64,
+}
+
+impl Transactions {
+    /// Takes a row of a transaction, or its deletion. Nothing else changes the tables.
+    pub(super) fn put(&mut self, row: &Write) {
+        match *row {
+            Write::OpenTransaction(open) => {
+                self.remove(open.producer.id);
+                self.open.insert(open.producer.id, open);
+                self.open_by_offset.insert(open.first_offset, open);
+            }
+            Write::EndedTransaction { producer_id, number } => {
+                self.remove(producer_id);
+                self.ended.insert(producer_id, number);
+            }
+            Write::TransactionGone(producer_id) => self.remove(producer_id),
+            Write::Aborted(aborted) => {
+                self.aborted.insert(aborted.marker_offset, aborted);
+                self.aborted_by_producer.insert((aborted.producer_id, aborted.marker_offset), aborted.first_offset);
+            }
+            Write::AbortedGone(marker_offset) => {
+                if let Some(aborted) = self.aborted.remove(&marker_offset) {
+                    self.aborted_by_producer.remove(&(aborted.producer_id, marker_offset));
+                }
+            }
+            Write::MarkersEnd(end) => self.markers_end = end,
+            _ => {}
+        }
+    }
+
+    fn write(&mut self, row: Write, out: &mut Out) {
+        self.put(&row);
+        out.writes.push(row);
+    }
+
+    fn remove(&mut self, producer_id: i64) {
+        self.ended.remove(&producer_id);
+        if let Some(open) = self.open.remove(&producer_id) {
+            self.open_by_offset.remove(&open.first_offset);
+        }
+    }
+
+    fn knows(&self, producer_id: i64) -> bool {
+        self.open.contains_key(&producer_id) || self.ended.contains_key(&producer_id)
+    }
+
+    /// The rows that a checkpoint holds.
+    pub(super) fn latest_rows(&self) -> impl Iterator<Item = Write> + '_ {
+        let ended = self.ended.iter().map(|(&producer_id, &number)| Write::EndedTransaction { producer_id, number });
+        let markers_end = (self.markers_end > 0).then_some(Write::MarkersEnd(self.markers_end));
+        self.open.values().copied().map(Write::OpenTransaction).chain(ended).chain(markers_end)
+    }
+
+    pub(super) fn aborted_rows(&self) -> impl Iterator<Item = Write> + '_ {
+        self.aborted.values().copied().map(Write::Aborted)
+    }
+
+    /// Whether every row lies within a log that ends at `next`.
+    pub(super) fn fit(&self, next: i64) -> bool {
+        let is_within = |row: &AbortedTransaction| row.first_offset < row.marker_offset && row.marker_offset < next;
+        self.markers_end <= next
+            && self.open.len() == self.open_by_offset.len()
+            && self.open_by_offset.keys().all(|first_offset| (0..next).contains(first_offset))
+            && self.aborted.values().all(is_within)
+    }
+
+    /// What a batch in its original entry is to a reader.
+    pub(super) fn kind(&self, facts: &BatchFacts, base_offset: i64) -> BatchKind {
+        if facts.is_control() {
+            return BatchKind::Marker;
+        }
+        if !facts.is_transactional() {
+            return BatchKind::Data;
+        }
+
+        let id = facts.producer_id;
+        if self.open.get(&id).is_some_and(|open| open.first_offset <= base_offset) {
+            return BatchKind::Open;
+        }
+        match self.aborted_by_producer.range((id, base_offset)..=(id, i64::MAX)).next() {
+            Some((_, first_offset)) if *first_offset <= base_offset => BatchKind::Aborted,
+            _ => BatchKind::Data,
+        }
+    }
+}
+
+impl PartitionMachine {
+    /// The first offset of the oldest open transaction, or else the high watermark. Never below the log start, which
+    /// DeleteRecords may move into an open transaction.
+    pub fn last_stable_offset(&self) -> i64 {
+        let oldest = self.transactions.open_by_offset.keys().next();
+        oldest.map_or(self.state.next_offset, |first_offset| self.state.log_start.max(*first_offset))
+    }
+
+    /// The log as a reader of committed records sees it.
+    pub fn stable_extent(&self) -> Extent {
+        Extent { start: self.state.log_start, next: self.last_stable_offset() }
+    }
+
+    /// Oldest first.
+    pub fn open_transactions(&self) -> impl ExactSizeIterator<Item = OpenTransaction> + '_ {
+        self.transactions.open_by_offset.values().copied()
+    }
+
+    pub fn open_transaction(&self, producer_id: i64) -> Option<OpenTransaction> {
+        self.transactions.open.get(&producer_id).copied()
+    }
+
+    /// Whether the log may hold a marker, an aborted batch or an open one.
+    pub fn has_transactions(&self) -> bool {
+        self.markers_end() > self.state.log_start || !self.transactions.open.is_empty()
+    }
+
+    /// The offset after the newest marker, or 0.
+    pub fn markers_end(&self) -> i64 {
+        self.transactions.markers_end
+    }
+
+    /// No aborted batch that a read can reach lies at this offset or beyond. Replicas differ in it.
+    pub fn aborted_end(&self) -> i64 {
+        self.transactions.aborted.keys().next_back().copied().unwrap_or(0)
+    }
+
+    /// The aborted transactions whose batches a read may reach. Replicas differ in their number.
+    pub fn aborted_count(&self) -> usize {
+        self.transactions.aborted.len()
+    }
+
+    /// Judges a batch that is no marker by its producer's sequences and transaction.
+    pub(super) fn judge_producer(&self, facts: &BatchFacts, step: Option<Step>) -> Result<SequenceCheck, AppendError> {
+        let begin = match step {
+            None => None,
+            Some(Step::Begin(begin)) if facts.is_transactional() && facts.producer_id >= 0 => Some(begin),
+            Some(_) => return Err(AppendError::InvalidRecord),
+        };
+        let is_unverified = facts.is_transactional() && begin.is_none() && !self.transactions.knows(facts.producer_id);
+        if is_unverified || facts.is_control() {
+            return Err(AppendError::Transactional);
+        }
+
+        // A fenced batch and a retry are answered as such, whatever has become of their transaction.
+        let sequence = if facts.has_producer() { self.producers.judge(facts) } else { Ok(SequenceCheck::New) };
+        if matches!(sequence, Ok(SequenceCheck::New) | Err(AppendError::OutOfOrderSequence { .. })) {
+            self.check_transaction(facts, begin)?;
+        }
+        sequence
+    }
+
+    fn check_transaction(&self, facts: &BatchFacts, begin: Option<Begin>) -> Result<(), AppendError> {
+        let refusal = match (self.transactions.open.get(&facts.producer_id), begin) {
+            (None, _) if !facts.is_transactional() => return Ok(()),
+            (Some(_), _) if !facts.is_transactional() => TransactionRefusal::PlainBatch,
+            (Some(open), None) if open.producer.epoch == facts.producer_epoch => return Ok(()),
+            (_, None) => return Err(AppendError::Transactional),
+            (Some(open), Some(begin)) if open.begin == begin && open.producer.epoch == facts.producer_epoch => {
+                return Ok(());
+            }
+            (Some(open), Some(begin)) if open.begin.number < begin.number => TransactionRefusal::Unfinished,
+            (Some(_), Some(_)) => TransactionRefusal::NotOpen,
+            (None, Some(begin)) => return Ok(self.check_begin(facts.producer_id, begin)?),
+        };
+        Err(refusal.into())
+    }
+
+    fn check_begin(&self, producer_id: i64, begin: Begin) -> Result<(), TransactionRefusal> {
+        let has_ended = self.transactions.ended.get(&producer_id).is_some_and(|ended| begin.number <= *ended);
+        if has_ended && !planted::is(Bug::LateBatchOpens) {
+            return Err(TransactionRefusal::NotOpen);
+        }
+        if self.stream.has_head() {
+            return Err(TransactionRefusal::OwnStream);
+        }
+        if self.transactions.open.len() >= limits::OPEN_TRANSACTIONS_MAX {
+            return Err(TransactionRefusal::TooMany);
+        }
+        Ok(())
+    }
+
+    /// Opens the transaction of a batch that has just got `first_offset`, unless it is open.
+    pub(super) fn begin_transaction(
+        &mut self,
+        at: At,
+        facts: &BatchFacts,
+        first_offset: i64,
+        begin: Begin,
+        out: &mut Out,
+    ) {
+        let producer = ProducerEpoch { id: facts.producer_id, epoch: facts.producer_epoch };
+        if !self.transactions.open.contains_key(&producer.id) {
+            let open = OpenTransaction { producer, first_offset, begin, leader_ts: at.leader_ts };
+            self.transactions.write(Write::OpenTransaction(open), out);
+            self.producers.begin_transaction(producer.id, first_offset);
+        }
+    }
+
+    /// Notes the end of a transaction. Returns whether the transaction was open, so that its marker takes the next
+    /// offset. The end of any other leaves an open transaction as it is.
+    pub(super) fn end_transaction(&mut self, at: At, producer_id: i64, end: End, out: &mut Out) -> bool {
+        let open = self.open_transaction(producer_id);
+        if open.is_some_and(|open| open.begin.number != end.number) {
+            return false;
+        }
+
+        let number = self.transactions.ended.get(&producer_id).map_or(end.number, |ended| end.number.max(*ended));
+        self.transactions.write(Write::EndedTransaction { producer_id, number }, out);
+        self.producers.end_transaction(producer_id, end.next_epoch, at.leader_ts);
+
+        let Some(OpenTransaction { first_offset, .. }) = open else { return false };
+        let marker_offset = self.state.next_offset;
+        self.transactions.write(Write::MarkersEnd(marker_offset + 1), out);
+        if end.outcome == Outcome::Abort {
+            let aborted = AbortedTransaction { producer_id, first_offset, marker_offset };
+            self.transactions.write(Write::Aborted(aborted), out);
+        }
+        true
+    }
+
+    /// Forgets the silent and the surplus producers, none of which has an open transaction. Returns the deletions.
+    pub(super) fn forget_producers(&mut self, at: At) -> Vec<Write> {
+        let mut gone = Out::default();
+        for id in self.producers.forget_old(at.leader_ts) {
+            gone.writes.push(Write::ProducerGone(id));
+            if self.transactions.knows(id) {
+                self.transactions.write(Write::TransactionGone(id), &mut gone);
+            }
+        }
+        gone.writes
+    }
+
+    /// The marker of the first aborted transaction, if no walk can yield its batches. The log start is not enough: a
+    /// scan that it has overtaken goes on from its index point, and would take those batches for committed ones.
+    pub(super) fn unread_aborted(&self) -> Option<i64> {
+        let marker_offset = *self.transactions.aborted.keys().next()?;
+        let first_walked = self.sparse.front().map_or(0, |point| point.base_offset).max(self.moved.clean.end);
+        (marker_offset <= first_walked).then_some(marker_offset)
+    }
+
+    /// Drops a bounded number of those rows.
+    pub(super) fn forget_aborted(&mut self, out: &mut Out) {
+        for _ in 0..limits::FORGET_PER_APPLY_MAX {
+            let Some(marker_offset) = self.unread_aborted() else { break };
+            self.transactions.write(Write::AbortedGone(marker_offset), out);
+        }
+    }
+}
