@@ -271,3 +271,6 @@ impl PartitionMachine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,6 +10,7 @@ mod forks;
 mod forming;
 mod inspecting;
 mod lag;
+mod markers;
 mod moving;
 mod operations;
 mod peers;

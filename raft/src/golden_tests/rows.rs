@@ -3,9 +3,10 @@
 use model::cursor::Once;
 use model::cursor::ackset::{self, Block, Chunk, Dead, DeadLetter, Key, Reason, Value};
 use model::machine::{DeadBatch, Write};
-use model::partition::{Checkpoint, Clean, Epoch, Moved, Sparse, State};
+use model::partition::{AbortedTransaction, Checkpoint, Clean, Epoch, Moved, OpenTransaction, Sparse, State};
 use model::producer::{Producer, ProducerBatch};
 use model::stream;
+use model::transaction::{Begin, ProducerEpoch};
 use storage::codec;
 
 use super::cursors::{PLACE, config};
@@ -42,6 +43,16 @@ fn producer() -> Producer {
     }
 }
 
+/// The longest row of an open transaction.
+fn open_transaction() -> Write {
+    Write::OpenTransaction(OpenTransaction {
+        producer: ProducerEpoch { id: i64::MAX, epoch: i16::MAX },
+        first_offset: 1 << 62,
+        begin: Begin { number: u64::MAX, shard: i32::MAX, digest: 1 << 127 | 2 },
+        leader_ts: NOW,
+    })
+}
+
 fn cursor_row(key: Key, value: Option<Value>) -> Write {
     Write::Cursor { cursor: 300, row: ackset::Row { key, value } }
 }
@@ -72,12 +83,28 @@ fn rows() {
             Recent: Write::Recent(Once { until: NOW, key: 1 << 127 | 2 });
             RecentGone: Write::RecentGone(1 << 127 | 2);
             Stream: Write::Stream(stream::Row { key: stream::Key::Cost, value: Some(stream::Value::Bytes(300)) });
+            OpenTransaction: open_transaction();
+            EndedTransaction: Write::EndedTransaction { producer_id: 5_000, number: 70_000 };
+            TransactionGone: Write::TransactionGone(5_000);
+            Aborted: Write::Aborted(AbortedTransaction { producer_id: 5_000, first_offset: 300, marker_offset: 600 });
+            AbortedGone: Write::AbortedGone(600);
+            MarkersEnd: Write::MarkersEnd(601);
         });
         pin(
             golden,
             "Checkpoint",
             &Checkpoint { leader_ts: NOW, rows: vec![Write::State(state()), Write::Sparse(sparse())] },
         );
+    });
+}
+
+#[test]
+fn rows_of_transactions() {
+    assert!(codec::encode(&open_transaction()).len() <= model::limits::TRANSACTION_ROW_BYTES);
+    check("5/transaction-keys", |golden| {
+        golden.bytes("transaction", &Write::TransactionGone(5_000).key().1);
+        golden.bytes("aborted", &Write::AbortedGone(600).key().1);
+        golden.bytes("end of markers", &Write::MarkersEnd(601).key().1);
     });
 }
 

@@ -6,6 +6,7 @@ mod appends;
 mod cursors;
 mod deadlines;
 mod replay;
+mod transactions;
 mod upgraded;
 
 use model::Reply;
@@ -47,6 +48,8 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-stream-deadline", deadlines::of_a_stream),
     ("5/log-delete-policies", upgraded::delete_policies),
     ("5/log-pauses", cursors::pauses),
+    ("5/log-transactions", transactions::steps),
+    ("5/log-transactions-with-readers", transactions::with_readers),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.

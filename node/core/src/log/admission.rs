@@ -277,6 +277,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_producer_with_a_transactional_id_writes_transactional_batches_and_nobody_markers() {
+        let check = |batch| BatchValidator::new(0, 0).with_transactions().check(batch, RULES, None);
+        let mut builder = BatchBuilder::new(Compression::None).producer(7, 0, 0).transactional();
+        builder.push(1, Some(b"k"), Some(b"v"));
+        let batch = builder.build().unwrap();
+        assert_eq!(admit(batch.clone(), RULES), Err(InvalidBatch::Transactional));
+        assert_eq!(check(batch.clone()), Ok(batch));
+        assert_eq!(check(with_attributes(1 << 4)), Err(InvalidBatch::Transactional), "it has no producer id");
+
+        let marker = batch::Marker { producer_id: 7, producer_epoch: 0, is_commit: true, coordinator_epoch: 1 };
+        assert_eq!(check(marker.build(0)), Err(InvalidBatch::Control));
+    }
+
+    #[test]
     fn a_batch_may_have_exactly_the_bytes_that_its_topic_allows() {
         let good = batch(Compression::None);
         let limited = |bytes_max| admit(good.clone(), Rules { bytes_max, ..RULES });

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::PartitionIndex;
 use model::command::Payload;
+use model::controller::internal::CONSUMER_OFFSETS;
 use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
 use model::record::{BatchKind, LiveBatch};
@@ -49,14 +51,29 @@ impl Log {
         }
     }
 
-    /// The idempotent producers that a partition led here remembers.
+    /// The idempotent producers that a partition led here remembers. The coordinator epoch of an open transaction is
+    /// the term of its shard.
     ///
     /// # Errors
     /// Not the leader.
     pub fn producers(&self, partition: PartitionRef) -> Result<Vec<Producer>, Error> {
         let local = self.led(partition, None)?;
-        let producers = local.raft().partition(|machine| machine.producers().iter().cloned().collect());
-        producers.ok_or(Error::UnknownPartition)
+        let known = local.raft().partition(|machine| {
+            let with_open = |producer: &Producer| (producer.clone(), machine.open_transaction(producer.id));
+            Vec::from_iter(machine.producers().iter().map(with_open))
+        });
+
+        let mut producers = Vec::new();
+        for (producer, open) in known.ok_or(Error::UnknownPartition)? {
+            let coordinator_epoch = open.and_then(|open| self.shard_epoch(open.begin.shard)).unwrap_or(-1);
+            producers.push(Producer { coordinator_epoch, ..producer });
+        }
+        Ok(producers)
+    }
+
+    fn shard_epoch(&self, shard: i32) -> Option<i32> {
+        let group = self.image().topic(CONSUMER_OFFSETS)?.partition(PartitionIndex(shard))?.group;
+        Some(self.leader(group).epoch)
     }
 
     /// The local replica, if it leads and knows where the log ends. Clients expect a refusal after an election

@@ -166,6 +166,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use model::transaction::{End, Outcome};
+
     use super::*;
     use crate::router::AppendBudget;
 
@@ -201,5 +203,15 @@ mod tests {
         inbox.push(job(1));
         inbox.push(job(1));
         assert_eq!(wakes.load(Ordering::Relaxed), 3, "as much waits as is wanted, told once");
+
+        inbox.drain();
+        inbox.push(job(1));
+        assert!(!inbox.has(100));
+        let end = Step::End(End { number: 5, outcome: Outcome::Commit, next_epoch: 0 });
+        inbox
+            .push(AppendJob { note: Some(MessageMeta { transaction: Some(end), ..MessageMeta::default() }), ..job(1) });
+        assert_eq!((wakes.load(Ordering::Relaxed), inbox.has(100)), (5, true), "a marker never lingers");
+        inbox.drain();
+        assert!(!inbox.has(1));
     }
 }
