@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::PartitionIndex;
 use model::command::Payload;
+use model::controller::internal::CONSUMER_OFFSETS;
 use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
-use model::record::LiveBatch;
+use model::record::{BatchKind, LiveBatch};
 use raft::ProposeError;
 use tokio::time::{Instant, sleep};
 use wire::kafka::Batch;
@@ -49,14 +51,29 @@ impl Log {
         }
     }
 
-    /// The idempotent producers that a partition led here remembers.
+    /// The idempotent producers that a partition led here remembers. The coordinator epoch of an open transaction is
+    /// the term of its shard.
     ///
     /// # Errors
     /// Not the leader.
     pub fn producers(&self, partition: PartitionRef) -> Result<Vec<Producer>, Error> {
         let local = self.led(partition, None)?;
-        let producers = local.raft().partition(|machine| machine.producers().iter().cloned().collect());
-        producers.ok_or(Error::UnknownPartition)
+        let known = local.raft().partition(|machine| {
+            let with_open = |producer: &Producer| (producer.clone(), machine.open_transaction(producer.id));
+            Vec::from_iter(machine.producers().iter().map(with_open))
+        });
+
+        let mut producers = Vec::new();
+        for (producer, open) in known.ok_or(Error::UnknownPartition)? {
+            let coordinator_epoch = open.and_then(|open| self.shard_epoch(open.begin.shard)).unwrap_or(-1);
+            producers.push(Producer { coordinator_epoch, ..producer });
+        }
+        Ok(producers)
+    }
+
+    fn shard_epoch(&self, shard: i32) -> Option<i32> {
+        let group = self.image().topic(CONSUMER_OFFSETS)?.partition(PartitionIndex(shard))?.group;
+        Some(self.leader(group).epoch)
     }
 
     /// The local replica, if it leads and knows where the log ends. Clients expect a refusal after an election
@@ -100,14 +117,16 @@ impl Log {
         Ok(found)
     }
 
-    /// The timestamp of the first record from `offset` on.
+    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted.
     ///
     /// # Errors
     /// The log cannot be read.
     pub(crate) async fn timestamp_at(&self, local: &LocalPartition, offset: i64) -> Result<Option<i64>, Error> {
         let (bounds, mut found) = (bounds(local)?, None);
         let look = |batch: LiveBatch| {
-            found = first_in(&batch, i64::MIN, offset);
+            if batch.kind != BatchKind::Aborted {
+                found = first_in(&batch, i64::MIN, offset);
+            }
             if found.is_none() { Step::Next } else { Step::StopAfter }
         };
         self.scan_kept(local, offset, bounds.applied, 0, look).await?;
@@ -127,7 +146,7 @@ impl Log {
         let mut best: Option<(i64, LiveBatch)> = None;
         let look = |batch: LiveBatch| {
             let newest = Batch::take(&mut batch.bytes.clone()).map_or(i64::MIN, |view| view.header().max_timestamp);
-            let readable = batch.next_offset > bounds.log_start;
+            let readable = batch.next_offset > bounds.log_start && batch.kind != BatchKind::Marker;
             if readable && best.as_ref().is_none_or(|(timestamp, _)| newest > *timestamp) {
                 best = Some((newest, batch));
             }
@@ -195,9 +214,9 @@ fn at(local: &LocalPartition, offset: i64) -> OffsetAt {
     OffsetAt { offset, timestamp: -1, leader_epoch: crate::base::epoch_of(epoch) }
 }
 
-/// The first record of a batch with a timestamp of at least `timestamp`, not below `log_start`.
+/// The first record of a batch with a timestamp of at least `timestamp`, not below `log_start`. A marker has none.
 fn first_in(batch: &LiveBatch, timestamp: i64, log_start: i64) -> Option<OffsetAt> {
-    if batch.next_offset <= log_start {
+    if batch.next_offset <= log_start || batch.kind == BatchKind::Marker {
         return None;
     }
     let view = Batch::take(&mut batch.bytes.clone()).ok()?;
