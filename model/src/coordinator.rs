@@ -1,7 +1,7 @@
 //! A coordinator shard: consumer groups and their committed offsets, replicated. Leaders, generations and fencing are
 //! decided in apply, so that a new coordinator continues from the same state, even in the middle of a rebalance.
 //! Heartbeats, timers and waiting requests are not replicated: only their outcomes arrive here, as commands.
-//! Invariant: a refused command changes nothing. Responses to members are derived from the state (`answers`).
+//! Invariant: a group's refused command changes nothing. Responses to members are derived from the state (`answers`).
 
 pub mod answers;
 pub mod bounds;
@@ -12,6 +12,8 @@ mod join;
 pub mod migration;
 pub mod offsets;
 mod rebalance;
+mod sections;
+pub mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,10 +27,13 @@ pub use growth::GrowthRefusal;
 pub use join::Join;
 pub use migration::{ClassicSide, Embedded, Migration};
 pub use offsets::{Commit, Offset, Retention};
+pub use sections::Sections;
+use transaction::{Changed, TransactionCode, TransactionCommand};
 
 use crate::apply::At;
 use crate::assign::Spot;
 use crate::ids::TopicId;
+use crate::named::Named;
 
 /// A command of a shard. Variants are only ever added at the end: their order is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +82,8 @@ pub enum Command {
     Rebalance(String),
     /// Sets the shard's limits, from the settings of its leader's node.
     Bound(Bounds),
+    /// Kafka's transactions, and the offsets that they commit.
+    Transaction(Named<TransactionCommand>),
 }
 
 /// One rebalance of one group: a timer that comes late finds another generation and changes nothing.
@@ -120,6 +127,10 @@ pub enum Reply {
     Forgotten(u64),
     /// Of Beat.
     Beaten(Result<Beaten, Code>),
+    /// Of a change of a transactional id.
+    Transaction(Result<Changed, TransactionCode>),
+    /// Of offsets in a transaction.
+    Pending(Result<(), TransactionCode>),
 }
 
 /// The Kafka error codes a group can refuse with.
@@ -240,8 +251,11 @@ impl Group {
 pub struct CoordinatorMachine {
     groups: BTreeMap<String, Group>,
     bounds: Bounds,
-    /// Committed offsets of all groups together, by their weight.
+    /// Committed and pending offsets of all groups together, by their weight.
     offset_count: usize,
+    /// A snapshot holds these after the fields above.
+    #[serde(skip)]
+    sections: Sections,
 }
 
 impl CoordinatorMachine {
@@ -267,6 +281,7 @@ impl CoordinatorMachine {
                 self.bounds = bounds;
                 Reply::Done(Ok(()))
             }
+            Command::Transaction(Named(command)) => self.apply_transaction(at, command),
         }
     }
 
@@ -382,6 +397,7 @@ impl CoordinatorMachine {
                 let gone = group.weight();
                 self.forget(gone);
                 self.groups.remove(id);
+                self.drop_pending(id, |_| true);
                 Ok(())
             }
         }

@@ -44,6 +44,13 @@ pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of a group id, member id or instance id. Kafka limits only `group.instance.id`, to 249. A consumer-protocol
 /// group stores a member's id once for each of its partitions.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+/// Transactional ids of one shard, each of up to [`GROUP_ID_BYTES_MAX`] bytes. Flink uses a new one for each checkpoint.
+pub const TRANSACTIONAL_IDS_PER_SHARD: usize = 50_000;
+/// Partitions and groups of one transaction. Each gets a marker.
+pub const TRANSACTION_PARTICIPANTS_MAX: usize = 10_000;
+/// Producers whose latest marker the shard of a group remembers, with up to 128 bytes each. Apply reads this, so it
+/// never changes.
+pub const ENDED_PRODUCERS_PER_SHARD: usize = 10_000;
 /// Bytes of a shard above which no group is created. The default limits on offsets and groups stay below it with names
 /// of 30 bytes. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const SHARD_BYTES_MAX: usize = 96 * 1024 * 1024;
@@ -245,7 +252,7 @@ const _: () = assert!(
 const _: () = assert!(COMMAND_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IMAGE_BYTES_LAST);
 const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX + RULES_BYTES_MAX < SNAPSHOT_BYTES_MAX);
-const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
+const _: () = assert!(SHARD_BYTES_LAST + ENDED_PRODUCERS_PER_SHARD * 128 < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);
 // What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed

@@ -73,6 +73,7 @@ bugs! {
     DoubleOwner = "whoever asks before the leader has assigned is given what it had in the generation before",
     OwnerNotAwaited = "a partition is given to its next member before the last one has given it up (KIP-848)",
     LostRebalance = "a member that dies or leaves begins no rebalance: what it had has no owner",
+    PendingOffsetsCount = "offsets of a transaction count before its marker (after an abort, the inputs have no output)",
     CommitUncommitted = "a commit of offsets is answered before it is committed",
     InstanceNotFenced = "a static member's older life may go on beside the new one (KIP-345 without fencing)",
     DeadLetterOnce = "a dead letter counts as sent when it was sent, arrived or not (at most once: the default of RabbitMQ's quorum queues)",

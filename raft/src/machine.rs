@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use storage::codec;
 
 use crate::Kind;
-use crate::snapshot::image_codec;
+use crate::snapshot::{image_codec, shard_codec};
 use crate::types::{LogId, invalid};
 use crate::unknown::Unknown;
 
@@ -73,7 +73,7 @@ impl Machine {
     pub(crate) fn encode_whole(&self) -> Option<Bytes> {
         match self {
             Machine::Controller(machine) => Some(image_codec::encode(&machine.snapshot())),
-            Machine::Coordinator(machine) => Some(codec::encode(machine)),
+            Machine::Coordinator(machine) => Some(shard_codec::encode(machine)),
             Machine::Partition(_) => None,
         }
     }
@@ -82,7 +82,7 @@ impl Machine {
     pub(crate) fn decode_whole(kind: Kind, data: &Bytes) -> io::Result<Self> {
         let unreadable = |error| invalid("snapshot", error);
         if kind == Kind::Coordinator {
-            return Ok(Machine::Coordinator(codec::decode(data, WHOLE_BYTES_MAX).map_err(unreadable)?));
+            return Ok(Machine::Coordinator(Box::new(shard_codec::decode(data, WHOLE_BYTES_MAX).map_err(unreadable)?)));
         }
         let image = image_codec::decode(data, WHOLE_BYTES_MAX).map_err(unreadable)?;
         Ok(Machine::Controller(Box::new(ControllerMachine::restore(image))))

@@ -5,6 +5,7 @@
 pub(crate) mod checkpoint;
 pub(crate) mod image_codec;
 pub(crate) mod install;
+pub(crate) mod shard_codec;
 
 use std::io;
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::transaction::{TransactionCode, TransactionCommand};
 use super::{
     Beat, Classic, Code, Command, Commit, Consumer, ConsumerMember, CoordinatorMachine, Group, Join, Kind, Member,
     Protocol, Who, consumer,
@@ -11,6 +12,7 @@ use super::{
 use crate::assign::Spot;
 use crate::ids::TopicId;
 use crate::limits::{GROUP_ID_BYTES_MAX, SHARD_BYTES_LAST, SHARD_BYTES_MAX};
+use crate::named::Named;
 use crate::size::stored;
 use crate::tally::Tally;
 
@@ -30,6 +32,8 @@ pub enum GrowthRefusal {
     GroupId,
     /// The member id or `group.instance.id` is longer than [`GROUP_ID_BYTES_MAX`].
     MemberId,
+    /// A command of a transaction breaks a bound.
+    Transaction(TransactionCode),
 }
 
 impl CoordinatorMachine {
@@ -42,16 +46,28 @@ impl CoordinatorMachine {
             Command::Commit(commit) => self.check_ids(&commit.who, false)?,
             Command::Join(join) => self.check_ids(&join.who, join.is_new)?,
             Command::Beat(beat) => self.check_ids(&beat.who, beat.who.generation == consumer::JOINS)?,
+            Command::Transaction(Named(TransactionCommand::CommitOffsets(pending))) => {
+                self.check_ids(&pending.commit.who, false)?;
+            }
+            Command::Transaction(Named(command)) => {
+                self.check_transaction(command).map_err(GrowthRefusal::Transaction)?
+            }
             _ => {}
         }
         let growth = self.growth(command);
-        let begins = command.group().is_some_and(|group| !self.groups.contains_key(group));
+        let begins = match command.group() {
+            Some(group) => !self.groups.contains_key(group),
+            None => matches!(command, Command::Transaction(Named(command)) if self.is_new_id(command)),
+        };
         let max = if begins { SHARD_BYTES_MAX } else { SHARD_BYTES_LAST };
         if tally.admit(growth, max, || self.stored_bytes()) {
             return Ok(growth);
         }
         match command {
-            Command::Commit(_) => Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize)),
+            Command::Commit(_) | Command::Transaction(Named(TransactionCommand::CommitOffsets(_))) => {
+                Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize))
+            }
+            Command::Transaction(_) => Err(GrowthRefusal::Transaction(TransactionCode::Full)),
             _ => Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)),
         }
     }
@@ -59,7 +75,7 @@ impl CoordinatorMachine {
     /// An upper bound of the shard's stored size, which also covers rebalances among the current members.
     pub fn stored_bytes(&self) -> usize {
         let of_group = |(id, group): (&String, &Group)| stored(id) + stored(&group.offsets) + group.kind.stored_bytes();
-        FRAME_BYTES + self.groups.iter().map(of_group).sum::<usize>()
+        FRAME_BYTES + self.groups.iter().map(of_group).sum::<usize>() + self.transaction_bytes()
     }
 
     /// Checks the length of the ids of a new group and of a new member.
@@ -91,6 +107,9 @@ impl CoordinatorMachine {
                     topics.len().saturating_sub(known) * size_of::<TopicId>()
                 };
                 consumer.partitions_growth(topics, "") + members.iter().map(subscribed).sum::<usize>()
+            }
+            Command::Transaction(Named(transaction)) => {
+                command.group().map_or(0, |group| self.group_growth(group)) + self.transaction_growth(transaction)
             }
             Command::EndJoin(_)
             | Command::EndSync(_)
@@ -278,7 +297,8 @@ impl Command {
                 Some(group)
             }
             Command::DeleteGroup(group) | Command::Rebalance(group) => Some(group),
-            Command::ExpireOffsets(_) | Command::ForgetTopics(_) | Command::Bound(_) => None,
+            Command::Transaction(Named(TransactionCommand::CommitOffsets(pending))) => Some(&pending.commit.who.group),
+            Command::ExpireOffsets(_) | Command::ForgetTopics(_) | Command::Bound(_) | Command::Transaction(_) => None,
         }
     }
 }

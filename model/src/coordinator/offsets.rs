@@ -50,33 +50,66 @@ pub struct Retention {
 impl Offset {
     /// How much this offset counts against the shard's limit.
     /// Long texts count extra, since a snapshot's size is limited.
-    fn weight(&self) -> usize {
+    pub(super) fn weight(&self) -> usize {
         1 + (self.name.len() + self.metadata.len()) / BYTES_PER_OFFSET
+    }
+}
+
+impl Who {
+    /// Whether the request comes from a client that is no member, and assigns its partitions itself.
+    pub(super) fn is_outside(&self) -> bool {
+        self.generation < 0 && self.member.is_empty() && self.instance.is_none()
     }
 }
 
 impl CoordinatorMachine {
     pub(super) fn commit(&mut self, at: At, commit: Commit) -> Result<(), Code> {
+        self.may_commit(&commit.who)?;
+        self.check_room(&commit)?;
+
         let Commit { who, offsets } = commit;
-        match self.groups.get(&who.group) {
-            Some(group) => group.may_commit(&who)?,
-            None if who.generation < 0 && who.member.is_empty() => {}
-            None => return Err(Code::IllegalGeneration),
+        // The later write wins, whatever becomes of a transaction that has written before.
+        if self.sections.pending.has(&who.group) {
+            let written: BTreeSet<Spot> = offsets.iter().map(|(spot, _)| *spot).collect();
+            self.drop_pending(&who.group, |spot| written.contains(spot));
         }
+        self.store_offsets(at, who.group, offsets);
+        Ok(())
+    }
+
+    pub(super) fn may_commit(&self, who: &Who) -> Result<(), Code> {
+        match self.groups.get(&who.group) {
+            Some(group) => group.may_commit(who),
+            None if who.generation < 0 && who.member.is_empty() => Ok(()),
+            None => Err(Code::IllegalGeneration),
+        }
+    }
+
+    /// Checks that the shard has room for the commit's group and offsets.
+    pub(super) fn check_room(&self, Commit { who, offsets }: &Commit) -> Result<(), Code> {
         let new: BTreeMap<Spot, usize> = offsets.iter().map(|(spot, offset)| (*spot, offset.weight())).collect();
         let known = self.groups.get(&who.group).map(|group| &group.offsets);
         let old = new.keys().filter_map(|spot| known?.get(spot)).map(Offset::weight).sum();
-        let new = new.values().sum();
-        if !self.has_room(&who.group) || !self.has_room_for_offsets(new, old) {
+        if !self.has_room(&who.group) || !self.has_room_for_offsets(new.values().sum(), old) {
             return Err(Code::InvalidCommitOffsetSize);
         }
-        self.offset_count = (self.offset_count + new).saturating_sub(old);
-        let fresh = || Kind::Classic(Classic { since_ms: at.leader_ts, ..Classic::default() });
-        let group = self.groups.entry(who.group).or_insert_with(|| Group { kind: fresh(), ..Group::default() });
-        for (spot, offset) in offsets {
-            group.offsets.insert(spot, Offset { committed_ms: at.leader_ts, ..offset });
-        }
         Ok(())
+    }
+
+    pub(super) fn group_or_new(&mut self, at: At, id: String) -> &mut Group {
+        let fresh = || Kind::Classic(Classic { since_ms: at.leader_ts, ..Classic::default() });
+        self.groups.entry(id).or_insert_with(|| Group { kind: fresh(), ..Group::default() })
+    }
+
+    pub(super) fn store_offsets(&mut self, at: At, id: String, offsets: Vec<(Spot, Offset)>) {
+        let group = self.group_or_new(at, id);
+        let (mut new, mut old) = (0, 0);
+        for (spot, offset) in offsets {
+            new += offset.weight();
+            let replaced = group.offsets.insert(spot, Offset { committed_ms: at.leader_ts, ..offset });
+            old += replaced.as_ref().map_or(0, Offset::weight);
+        }
+        self.offset_count = (self.offset_count + new).saturating_sub(old);
     }
 
     pub(super) fn delete_offsets(&mut self, id: &str, spots: &[(Spot, String)]) -> Vec<Result<(), Code>> {
@@ -88,39 +121,51 @@ impl CoordinatorMachine {
         };
         let refusals: Vec<_> = spots.iter().map(|(spot, name)| refusal(spot, name)).collect();
         let allowed = spots.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
-        let gone = allowed.filter_map(|((spot, _), _)| group.offsets.remove(spot)).map(|offset| offset.weight()).sum();
+        let allowed: BTreeSet<Spot> = allowed.map(|((spot, _), _)| *spot).collect();
+        let gone = allowed.iter().filter_map(|spot| group.offsets.remove(spot)).map(|offset| offset.weight()).sum();
         self.forget(gone);
+        self.drop_pending(id, |spot| allowed.contains(spot));
         refusals.into_iter().map(|refusal| refusal.map_or(Ok(()), Err)).collect()
     }
 
     pub(super) fn expire_offsets(&mut self, at: At, retention: Retention) -> u64 {
         let mut budget = retention.offsets_max as usize;
         let (mut forgotten, mut weight) = (0, 0);
-        for group in self.groups.values_mut() {
-            let old = group.expired(at.leader_ts, retention.ms, budget);
+        let pending = &self.sections.pending;
+        for (id, group) in &mut self.groups {
+            let old = group.expired(at.leader_ts, retention.ms, &pending.spots(id), budget);
             weight +=
                 old.iter().filter_map(|spot| group.offsets.remove(spot)).map(|offset| offset.weight()).sum::<usize>();
             budget -= old.len();
             forgotten += old.len() as u64;
         }
-        self.groups.retain(|_, group| !group.is_over(at.leader_ts, retention.ms));
+        self.groups.retain(|id, group| pending.has(id) || !group.is_over(at.leader_ts, retention.ms));
         self.forget(weight);
         forgotten
     }
 
     /// Whether ExpireOffsets would change anything: asked before it is proposed.
     pub fn has_expired(&self, now_ms: i64, retention_ms: i64) -> bool {
-        let old =
-            |group: &Group| group.is_over(now_ms, retention_ms) || !group.expired(now_ms, retention_ms, 1).is_empty();
-        self.groups.values().any(old)
+        self.groups.iter().any(|(id, group)| {
+            let pending = self.unstable_offsets(id);
+            let is_over = pending.is_empty() && group.is_over(now_ms, retention_ms);
+            is_over || !group.expired(now_ms, retention_ms, &pending, 1).is_empty()
+        })
     }
 
-    /// The topics that have committed offsets.
+    /// The topics that have committed or pending offsets.
     pub fn topics(&self) -> BTreeSet<TopicId> {
-        self.groups.values().flat_map(|group| group.offsets.keys()).map(|spot| spot.topic).collect()
+        let committed = self.groups.values().flat_map(|group| group.offsets.keys().copied());
+        let pending = self.sections.pending.groups().flat_map(|id| self.unstable_offsets(id));
+        committed.chain(pending).map(|spot| spot.topic).collect()
     }
 
     pub(super) fn forget_topics(&mut self, topics: &[TopicId]) -> u64 {
+        let pending: Vec<String> = self.sections.pending.groups().cloned().collect();
+        for id in pending {
+            self.drop_pending(&id, |spot| topics.contains(&spot.topic));
+        }
+
         let of_these = |spot: &Spot, _: &mut Offset| topics.contains(&spot.topic);
         let groups = self.groups.values_mut();
         let gone: Vec<usize> = groups
@@ -139,8 +184,7 @@ impl Group {
     }
 
     fn may_commit(&self, who: &Who) -> Result<(), Code> {
-        let outside = who.generation < 0 && who.member.is_empty() && who.instance.is_none();
-        if outside {
+        if who.is_outside() {
             return if self.is_empty() { Ok(()) } else { Err(Code::UnknownMemberId) };
         }
         match &self.kind {
@@ -184,8 +228,9 @@ impl Group {
 
     /// The expired offsets (KIP-211). In an empty group, retention counts from the commit or from when the last member
     /// left, whichever is later. In an active group of consumers only offsets of unsubscribed topics expire. A
-    /// retention time given by the client counts from the commit, as in Kafka.
-    fn expired(&self, now_ms: i64, retention_ms: i64, at_most: usize) -> Vec<Spot> {
+    /// retention time given by the client counts from the commit, as in Kafka. A `pending` offset keeps the
+    /// committed one of its partition.
+    fn expired(&self, now_ms: i64, retention_ms: i64, pending: &BTreeSet<Spot>, at_most: usize) -> Vec<Spot> {
         let had_members = self.classic().is_none_or(|group| group.protocol_type.is_some());
         let settled = self.classic().is_none_or(|group| group.phase == Phase::Stable);
         let from = |spot: &Spot, offset: &Offset| match self.subscribes(spot, &offset.name) {
@@ -199,7 +244,7 @@ impl Group {
                 Some(own_ms) => (from(spot, offset).map(|_| offset.committed_ms), own_ms),
                 None => (from(spot, offset), retention_ms),
             };
-            since.is_some_and(|since| now_ms.saturating_sub(since) >= keeps)
+            !pending.contains(spot) && since.is_some_and(|since| now_ms.saturating_sub(since) >= keeps)
         };
         self.offsets.iter().filter(|(spot, offset)| old(spot, offset)).map(|(spot, _)| *spot).take(at_most).collect()
     }

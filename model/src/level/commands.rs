@@ -9,6 +9,7 @@ use crate::controller::security::SecurityChange;
 use crate::controller::topology::{AppliesTo, Origin, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
 use crate::coordinator;
+use crate::coordinator::transaction::{TransactionChange, TransactionCommand};
 use crate::cursor::ackset::{self, Verdict};
 use crate::cursor::{Batch, CursorCommand};
 use crate::exchange::ExchangeKind;
@@ -201,6 +202,24 @@ impl coordinator::Command {
             | Self::Refresh { .. }
             | Self::Rebalance(_)
             | Self::Bound(_) => V1,
+            Self::Transaction(command) => command.0.level(),
+        }
+    }
+}
+
+impl TransactionCommand {
+    fn level(&self) -> Level {
+        match self {
+            Self::Change { change, .. } => change.level(),
+            Self::Complete(_) | Self::ExpireIds { .. } | Self::CommitOffsets(_) | Self::Marker(_) => V5,
+        }
+    }
+}
+
+impl TransactionChange {
+    fn level(&self) -> Level {
+        match self {
+            Self::Init(_) | Self::Add { .. } | Self::End(_) | Self::Abort { .. } => V5,
         }
     }
 }
