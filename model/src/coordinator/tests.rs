@@ -102,6 +102,7 @@ impl Run {
             Reply::Each(results) => results.into_iter().map(told).collect(),
             Reply::Forgotten(count) => vec![format!("{count} forgotten")],
             Reply::Beaten(result) => vec![format!("{result:?}")],
+            Reply::Transaction(_) | Reply::Pending(_) => panic!("{line} is no command of a transaction"),
         };
         trace.extend(self.show(group));
         trace

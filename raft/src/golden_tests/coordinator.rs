@@ -3,15 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::assign::{Assignor, Spot};
+use model::coordinator::transaction::{
+    EndTransaction, InitProducer, Marker, Participants, PendingCommit, TransactionChange, TransactionCommand,
+};
 use model::coordinator::{
     Beat, Bounds, Classic, ClassicSide, Command, Commit, Consumer, ConsumerMember, CoordinatorMachine, Embedded, Group,
     Join, Kind, Member, Migration, Offset, Part, Phase, Protocol, Retention, Subscription, Sync, Turn, Who,
 };
-use model::{PartitionIndex, TopicId};
+use model::named::Named;
+use model::transaction::{Begin, End, Outcome, ProducerEpoch};
+use model::{At, PartitionIndex, TopicId};
 use storage::codec;
 
 use super::controller::TOPIC;
-use super::{check, pin, variants};
+use super::{Golden, check, pin, variants};
+use crate::snapshot::shard_codec;
 
 const MIGRATION: Migration = Migration { upgrades: true, downgrade_max: 200 };
 const SPOT: Spot = Spot { topic: TOPIC, partition: PartitionIndex(3) };
@@ -124,6 +130,7 @@ fn commands() {
             Refresh: Command::Refresh { group: group(), topics, members: vec![("member-1".to_owned(), [TOPIC].into())] };
             Rebalance: Command::Rebalance(group());
             Bound: Command::Bound(Bounds { groups: 50_000, offsets: 1_000_000 });
+            Transaction: Command::Transaction(Named(TransactionCommand::ExpireIds { expiration_ms: 604_800_000 }));
         });
         variants!(golden, Assignor {
             Uniform: Assignor::Uniform;
@@ -169,6 +176,11 @@ fn consumer() -> Kind {
     })
 }
 
+fn pin_shard(golden: &mut Golden, name: &str, shard: &CoordinatorMachine) {
+    let decode = |bytes: &[u8]| shard_codec::decode(bytes, codec::LIMIT_MAX);
+    golden.value(name, shard, |shard| shard_codec::encode(shard).to_vec(), decode);
+}
+
 /// A shard's fields are private, so the test decodes the shard from a value with the same layout.
 #[test]
 fn shard() {
@@ -181,8 +193,8 @@ fn shard() {
         let fields = (groups, Bounds { groups: 50_000, offsets: 1_000_000 }, 5_usize);
         let shard: CoordinatorMachine = codec::decode(&codec::encode(&fields), codec::LIMIT_MAX).unwrap();
         assert!(shard.groups().eq(&fields.0));
-        pin(golden, "CoordinatorMachine", &shard);
-        pin(golden, "CoordinatorMachine of nothing", &CoordinatorMachine::default());
+        pin_shard(golden, "CoordinatorMachine", &shard);
+        pin_shard(golden, "CoordinatorMachine of nothing", &CoordinatorMachine::default());
     });
     check("1/coordinator-phases", |golden| {
         variants!(golden, Phase {
@@ -191,5 +203,58 @@ fn shard() {
             Completing: Phase::Completing;
             Stable: Phase::Stable;
         });
+    });
+}
+
+/// One of each command. Applied in order, they leave an id in each state, a pending offset and an ended producer.
+fn transaction_commands() -> Vec<TransactionCommand> {
+    let producer = |id| ProducerEpoch { id, epoch: 0 };
+    let change = |id: i64, change| TransactionCommand::Change { id: format!("id-{id}"), completed: Some(1), change };
+    let mut commands = Vec::new();
+    for id in 1..=5 {
+        let init =
+            InitProducer { producer: Some(producer(9)), timeout_ms: 60_000, timeout_max_ms: 900_000, fresh_id: id };
+        commands.push(change(id, TransactionChange::Init(init)));
+    }
+    // These open the transactions 6 to 9.
+    for id in 1..=4 {
+        let participants = Participants { partitions: spots(), groups: ["readers".to_owned()].into() };
+        commands.push(change(id, TransactionChange::Add { producer: producer(id), participants }));
+    }
+
+    let outcome = Outcome::Commit;
+    let end = EndTransaction { producer: producer(2), outcome, raises_epoch: true, number: Some(7), fresh_id: Some(8) };
+    let commit = Commit {
+        who: Who { group: "readers".to_owned(), generation: -1, ..Who::default() },
+        offsets: vec![(SPOT, offset())],
+    };
+    let begin = Begin { number: 6, shard: 3, digest: u128::MAX - 1 };
+    commands.extend([
+        TransactionCommand::CommitOffsets(PendingCommit { producer: producer(1), begin, commit }),
+        change(2, TransactionChange::End(end)),
+        TransactionCommand::Marker(Marker { producer: producer(2), end: End { number: 7, outcome, next_epoch: 1 } }),
+        change(3, TransactionChange::Abort { number: 8 }),
+        change(4, TransactionChange::Abort { number: 9 }),
+        TransactionCommand::Complete(vec![("id-4".to_owned(), 9)]),
+        TransactionCommand::ExpireIds { expiration_ms: 604_800_000 },
+    ]);
+    commands
+}
+
+#[test]
+fn transactions() {
+    check("5/coordinator-transactions", |golden| {
+        let mut shard = CoordinatorMachine::default();
+        for (index, command) in (1..).zip(transaction_commands()) {
+            let command = Command::Transaction(Named(command));
+            pin(golden, &format!("command {index}"), &command);
+            let reply = shard.apply(At { index, term: 7, leader_ts: 1_700_000_000_000 }, command);
+            pin(golden, &format!("reply {index}"), &reply);
+            assert!(shard_codec::encode(&shard).len() <= shard.stored_bytes(), "after command {index}");
+        }
+        pin_shard(golden, "CoordinatorMachine", &shard);
+
+        assert_eq!(shard.restore_transactions(), 1);
+        pin_shard(golden, "CoordinatorMachine after a restore", &shard);
     });
 }

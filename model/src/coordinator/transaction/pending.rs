@@ -21,7 +21,7 @@ pub(in crate::coordinator) struct PendingOffsets {
     /// By group. No list is empty.
     pub(super) offsets: BTreeMap<String, Vec<PendingOffset>>,
     /// By producer id.
-    pub(super) open: BTreeMap<i64, OpenOffsets>,
+    open: BTreeMap<i64, OpenOffsets>,
     /// The latest marker of each producer id, which refuses late commits.
     ended: BTreeMap<i64, Ended>,
 }
