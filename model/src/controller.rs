@@ -37,7 +37,6 @@ pub use configs::{
 };
 pub use describe::{Described, Source, Synonym};
 pub use features::{FEATURES, Feature, FeatureUpdate, FirstLevel, STORAGE_VERSION, UpdateFeatures};
-use features::{GROUP_VERSION, METADATA_VERSION};
 pub use image::{Image, Node, Snapshot, Topic};
 pub use journal::Changed;
 pub use nodes::{Endpoint, Registration};
@@ -284,10 +283,8 @@ impl Image {
             Command::IncrementalAlterConfigs(alter) => {
                 any_ok(self.incremental_alter_configs(alter, now_ms), Outcome::Each)
             }
-            Command::UpdateFeatures(update) => {
-                any_ok(self.update_features(update, &[GROUP_VERSION, METADATA_VERSION]), Outcome::Each)
-            }
-            Command::Upgrade(update) => any_ok(self.update_features(update, &FEATURES), Outcome::Each),
+            Command::UpdateFeatures(update) => any_ok(self.update_features(update, false), Outcome::Each),
+            Command::Upgrade(update) => any_ok(self.update_features(update, true), Outcome::Each),
             Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
             Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
             Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),

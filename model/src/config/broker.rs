@@ -6,6 +6,8 @@ use super::Rule::{Any, Fraction, OneOf, Range, UpTo};
 use super::Support::{Honoured, Kept, Only, ReadOnly};
 use super::{Key, Kind, Rule, key};
 
+pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
+
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not implemented yet.";
 const NO_SEGMENTS: &str = "the log is not kept in segment files.";
@@ -83,6 +85,6 @@ pub const BROKER_KEYS: &[Key] = &[
     key("producer.id.expiration.ms", Int, "86400000", UpTo(86_400_000, "sequences are kept for a day, so a later retry could be written twice."), Kept("sequences are kept for a day."), "How long a silent producer's sequences are kept, ms."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, FOREVER, POSITIVE_LONG, Kept("a node has one log folder."), "Bytes a second moved between log folders."),
     unset("replica.lag.time.max.ms", Long, "A replica that was not at the end of its leader's log for so long is not in sync, ms."),
-    key("transaction.max.timeout.ms", Int, "900000", POSITIVE, Kept("transactions are not implemented yet."), "Longest transaction a producer may ask for, ms."),
+    key(TRANSACTION_TIMEOUT_MAX, Int, "900000", POSITIVE, Honoured, "Longest transaction a producer may ask for, ms."),
     key("unclean.leader.election.enable", Boolean, "false", Any, Kept("a replica that lacks acknowledged records never becomes leader."), "Whether a replica that lacks records may become leader."),
 ];

@@ -17,7 +17,6 @@ const PLUGINS: &str = "Java plugins are not loaded.";
 const SECURITY: &str = "`flotilla tls`, `flotilla user` and the settings tls.* of a node set up TLS and SASL.";
 const THREADS: &str = "a node has no such pool of threads or buffers.";
 const TIERED: &str = "there is no tiered storage.";
-const TRANSACTIONS: &str = "there are no transactions.";
 const UNBOUNDED: &str = "a group may have any session that is longer than its heartbeat interval.";
 
 const fn hint(name: &'static str, kind: Kind, rule: Rule, why: &'static str) -> Key {
@@ -126,5 +125,5 @@ pub const BROKER_HINTS: &[Key] = &[
     hint("ssl.truststore.location", String, Any, SECURITY),
     hint("ssl.truststore.password", Password, Any, SECURITY),
     hint("ssl.truststore.type", String, Any, SECURITY),
-    valued("transaction.partition.verification.enable", Boolean, "true", Any, TRANSACTIONS),
+    valued("transaction.partition.verification.enable", Boolean, "true", Any, "the partitions of a transaction are always verified."),
 ];

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::compaction;
 use crate::config::{
-    self, BROKER_HINTS, BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, OWN_KEYS, REAUTH_KEY,
-    RECLAIM_HISTORY, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
+    self, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, REAUTH_KEY, RECLAIM_HISTORY, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
 };
 use crate::controller::image::Configs;
 use crate::controller::topology::LogOperation;
@@ -99,8 +98,7 @@ impl Image {
     /// Every broker key that is in a table or is set, ordered by name. Without a `node`, describes the cluster's
     /// defaults.
     pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'_>> {
-        let mut names: BTreeSet<&str> =
-            BROKER_KEYS.iter().chain(BROKER_HINTS).chain(OWN_KEYS).map(|key| key.name).collect();
+        let mut names: BTreeSet<&str> = config::broker_keys().map(|key| key.name).collect();
         names.extend(self.settings.cluster.keys().map(String::as_str));
         for (id, configs) in &self.settings.nodes {
             if node.is_none_or(|node| node == *id) {
@@ -135,9 +133,9 @@ impl Image {
         let key = config::broker_key(name).unwrap_or(&UNKNOWN_BROKER_KEY);
         let hidden = key.is_sensitive();
         let mut synonyms = Vec::new();
-        let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(name));
+        let of_node = node.and_then(|node| usable(self.settings.nodes.get(&node)?, name));
         push(&mut synonyms, name, of_node, Source::Node, hidden);
-        push(&mut synonyms, name, self.settings.cluster.get(name), Source::Cluster, hidden);
+        push(&mut synonyms, name, usable(&self.settings.cluster, name), Source::Cluster, hidden);
         let from_file = statics.get(name).filter(|_| key.is_read_only() || key.is_own());
         push(&mut synonyms, name, from_file, Source::Static, hidden);
         push(&mut synonyms, name, self.broker_default(key), Source::Default, hidden);
@@ -154,8 +152,8 @@ impl Image {
 
     /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.
     pub fn broker_value(&self, name: &str, node: Option<NodeId>) -> &str {
-        let of_node = node.and_then(|node| self.settings.nodes.get(&node)).and_then(|configs| configs.get(name));
-        let set = of_node.or_else(|| self.settings.cluster.get(name)).map(String::as_str);
+        let of_node = node.and_then(|node| usable(self.settings.nodes.get(&node)?, name));
+        let set = of_node.or_else(|| usable(&self.settings.cluster, name));
         set.or_else(|| self.broker_default(config::broker_key(name)?)).unwrap_or_default()
     }
 
@@ -229,6 +227,10 @@ impl Image {
     pub fn auto_creates_topics(&self, node: Option<NodeId>) -> bool {
         self.broker_value("auto.create.topics.enable", node) == "true"
     }
+}
+
+fn usable<'a>(configs: &'a Configs, name: &str) -> Option<&'a str> {
+    configs.get(name).map(String::as_str).filter(|value| config::is_usable(name, value))
 }
 
 fn push<'a>(to: &mut Vec<Synonym<'a>>, name: &'a str, value: Option<impl Into<String>>, source: Source, hidden: bool) {

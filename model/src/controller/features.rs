@@ -33,7 +33,11 @@ pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 2
 /// cannot read what was written since.
 pub const STORAGE_VERSION: Feature =
     Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };
-pub const FEATURES: [Feature; 3] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION];
+/// The protocol of transactions: from 2 on, clients take a new epoch from each end (KIP-890). It is 0 below storage
+/// level 5. Flotilla serves both protocols at every level of the feature.
+pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min: 0, max: 2, founded: 2 };
+/// What is reported. Apply never reads this table, since it grows with the build.
+pub const FEATURES: [Feature; 4] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
 
 /// The levels that were set, by feature name.
 pub type Levels = BTreeMap<String, i16>;
@@ -66,12 +70,19 @@ pub struct FirstLevel {
 impl UpdateFeatures {
     /// The level of [`STORAGE_VERSION`] that is asked for, if one is.
     pub fn storage_version(&self) -> Option<i16> {
-        self.updates.iter().find(|update| update.name == STORAGE_VERSION.name).map(|update| update.level)
+        self.level_of(STORAGE_VERSION)
+    }
+
+    pub(crate) fn level_of(&self, feature: Feature) -> Option<i16> {
+        self.updates.iter().find(|update| update.name == feature.name).map(|update| update.level)
     }
 }
 
 impl Settings {
     fn feature(&self, feature: Feature) -> i16 {
+        if feature == TRANSACTION_VERSION && !self.has(Level::V5) {
+            return 0;
+        }
         self.features.get(feature.name).copied().unwrap_or(feature.founded)
     }
 
@@ -85,6 +96,11 @@ impl Image {
     /// The level of a feature.
     pub fn feature(&self, feature: Feature) -> i16 {
         self.settings.feature(feature)
+    }
+
+    /// The level of [`TRANSACTION_VERSION`].
+    pub fn transaction_version(&self) -> i16 {
+        self.feature(TRANSACTION_VERSION)
     }
 
     /// Checks that the cluster stores at `level` or above.
@@ -113,9 +129,18 @@ impl Image {
         true
     }
 
-    /// Sets levels of `known` features; the results are those of the updates, in their order.
-    pub(super) fn update_features(&mut self, update: UpdateFeatures, known: &[Feature]) -> Vec<Result<(), Error>> {
-        let results: Vec<_> = update.updates.iter().map(|update| self.check_feature(update, known)).collect();
+    /// Sets levels of features; the results are those of the updates, in their order. Only an upgrade sets
+    /// `storage.version`, and it may also set the features of the level that it reaches, as `finalize` does.
+    pub(super) fn update_features(&mut self, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
+        let mut known = vec![GROUP_VERSION, METADATA_VERSION];
+        if is_upgrade {
+            known.push(STORAGE_VERSION);
+        }
+        if self.settings.has(Level::V5) || (is_upgrade && update.storage_version() >= Some(Level::V5.number())) {
+            known.push(TRANSACTION_VERSION);
+        }
+
+        let results: Vec<_> = update.updates.iter().map(|update| self.check_feature(update, &known)).collect();
         if results.iter().all(Result::is_ok) {
             let levels = &mut Arc::make_mut(&mut self.settings).features;
             levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));

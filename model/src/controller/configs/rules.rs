@@ -32,7 +32,7 @@ impl Image {
         if config::find(BROKER_KEYS, name).is_none() {
             self.require_for_config(Level::V3, &format!("The broker config {name}"))?;
         }
-        let known = resource.key(name).filter(|key| !key.is_own() || self.settings.has(Level::V4));
+        let known = resource.key(name).filter(|key| key.checked_from().is_none_or(|level| self.settings.has(level)));
         Ok(known.unwrap_or(&UNKNOWN_BROKER_KEY))
     }
 

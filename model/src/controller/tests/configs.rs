@@ -99,6 +99,20 @@ fn flotillas_own_keys_are_unknown_names_to_apply_below_level_4() {
 }
 
 #[test]
+fn the_expiration_of_ids_is_checked_from_level_5_and_an_unchecked_value_has_no_effect() {
+    let key = crate::config::TRANSACTIONAL_ID_EXPIRATION;
+    let mut machine = begun(cluster(1));
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some(crate::config::HIDDEN)), None);
+
+    let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 5, may_lower: false };
+    apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+    assert_eq!(machine.image().broker_value(key, None), "604800000");
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("0")), Some(Code::InvalidConfig));
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("1000")), None);
+    assert_eq!(machine.image().broker_value(key, None), "1000");
+}
+
+#[test]
 fn the_field_that_is_the_value_needs_level_4() {
     let key = crate::config::REDIS_VALUE;
     let topic = ConfigResource::Topic("t".to_owned());

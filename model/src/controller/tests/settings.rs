@@ -46,6 +46,31 @@ fn the_storage_version_rises_only_by_an_upgrade_and_never_falls() {
 }
 
 #[test]
+fn the_transaction_version_is_unknown_below_level_5_and_2_from_there_on() {
+    let command = |updates: &[(&str, i16)]| {
+        let one = |&(name, level): &(&str, i16)| FeatureUpdate { name: name.into(), level, may_lower: true };
+        Command::UpdateFeatures(UpdateFeatures { updates: updates.iter().map(one).collect(), validate_only: false })
+    };
+    let set = |machine: &mut ControllerMachine, updates: &[(&str, i16)]| {
+        let Outcome::Each(results) = apply(machine, command(updates).in_its_form()).outcome else { panic!() };
+        (results.iter().all(Result::is_ok), machine.image().transaction_version())
+    };
+    assert_eq!(command(&[("transaction.version", 0)]).level(), crate::level::Level::V5);
+
+    let mut machine = cluster(1);
+    assert_eq!(set(&mut machine, &[("transaction.version", 0)]), (false, 0));
+    assert_eq!(set(&mut machine, &[("storage.version", 4), ("transaction.version", 2)]), (false, 0));
+    assert_eq!(set(&mut machine, &[("storage.version", 5)]), (true, 2));
+    for level in 0..=2 {
+        assert_eq!(set(&mut machine, &[("transaction.version", level)]), (true, level));
+    }
+    assert_eq!(set(&mut machine, &[("transaction.version", 3)]), (false, 2));
+
+    let finalize = FEATURES.map(|feature| (feature.name, feature.max));
+    assert_eq!(set(&mut cluster(1), &finalize), (true, 2));
+}
+
+#[test]
 fn changes_of_configs_are_remembered_and_the_oldest_forgotten() {
     let mut machine = cluster(1);
     apply(&mut machine, create(vec![topic("t", 1)]));

@@ -2,7 +2,7 @@
 //! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
 //! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
 //! one.
-use model::config::{self, BROKER_HINTS, BROKER_KEYS, GROUP_KEYS, Key, Kind, OWN_KEYS, TOPIC_KEYS};
+use model::config::{self, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
 use model::controller::{Code, ConfigOp, ConfigResource, Error, OpKind};
 use model::limits::NAME_BYTES_MAX;
 
@@ -79,7 +79,7 @@ impl ConfigIntake {
             "retention.bytes" | "log.retention.bytes" if value.parse::<i64>().is_ok_and(i64::is_negative) => {
                 Ok("-1".to_owned())
             }
-            _ if key.is_own() => {
+            _ if key.checked_from().is_some() => {
                 let value = value.to_ascii_lowercase();
                 key.check(&value).map(|()| value)
             }
@@ -115,7 +115,7 @@ pub fn unknown_setting(name: &str) -> String {
         return refusal;
     }
     let name: String = name.chars().take(NAME_BYTES_MAX).collect();
-    let known = BROKER_KEYS.iter().chain(BROKER_HINTS).chain(OWN_KEYS).map(|key| config::kafka_name(key.name));
+    let known = config::broker_keys().map(|key| config::kafka_name(key.name));
     match known.map(|known| (strsim::osa_distance(&name, known), known)).min() {
         Some((edits, near)) if edits <= 3 => format!("Unknown broker config name: {name}; did you mean {near}?"),
         _ => format!("Unknown broker config name: {name}; `flotilla cluster config get` lists the settings"),
