@@ -5,10 +5,12 @@
 
 use super::Level::{self, V1, V3, V4, V5};
 use crate::command::Tag;
+use crate::controller::features::TRANSACTION_VERSION;
 use crate::controller::security::SecurityChange;
 use crate::controller::topology::{AppliesTo, Origin, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
 use crate::coordinator;
+use crate::coordinator::transaction::{TransactionChange, TransactionCommand};
 use crate::cursor::ackset::{self, Verdict};
 use crate::cursor::{Batch, CursorCommand};
 use crate::exchange::ExchangeKind;
@@ -37,6 +39,8 @@ impl Tag {
 impl controller::Command {
     pub fn level(&self) -> Level {
         match self {
+            // Below level 5 every build's apply refuses this feature, without naming the remedy.
+            Self::UpdateFeatures(update) if update.level_of(TRANSACTION_VERSION).is_some() => V5,
             Self::Found { .. }
             | Self::RegisterNode(_)
             | Self::UpdateNode(_)
@@ -201,6 +205,24 @@ impl coordinator::Command {
             | Self::Refresh { .. }
             | Self::Rebalance(_)
             | Self::Bound(_) => V1,
+            Self::Transaction(command) => command.0.level(),
+        }
+    }
+}
+
+impl TransactionCommand {
+    fn level(&self) -> Level {
+        match self {
+            Self::Change { change, .. } => change.level(),
+            Self::Complete(_) | Self::ExpireIds { .. } | Self::CommitOffsets(_) | Self::Marker(_) => V5,
+        }
+    }
+}
+
+impl TransactionChange {
+    fn level(&self) -> Level {
+        match self {
+            Self::Init(_) | Self::Add { .. } | Self::End(_) | Self::Abort { .. } => V5,
         }
     }
 }
