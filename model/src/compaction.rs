@@ -1,6 +1,6 @@
 //! Decides when the log of a compacted topic is worth a pass, and up to which offset. It follows Kafka's log cleaner,
 //! with checkpoints for segments: records after the newest checkpoint are never compacted.
-//! Invariant: no record younger than `min.compaction.lag.ms` is chosen.
+//! Invariant: no record younger than `min.compaction.lag.ms` is chosen, and none from the last stable offset on.
 
 use crate::partition::{Mark, PartitionMachine};
 
@@ -32,7 +32,7 @@ pub struct Work {
     pub clean_bytes: u64,
     /// Bytes that were never compacted.
     pub dirty_bytes: u64,
-    /// Whether the pass must start to meet `max.compaction.lag.ms`.
+    /// Whether the pass must start to meet `max.compaction.lag.ms`, or the bound on aborted transactions.
     pub overdue: bool,
 }
 
@@ -48,6 +48,29 @@ impl Work {
     }
 }
 
+/// Whether a pass may end at `mark`. The batch before an open transaction stays in place: readers learn from it where
+/// the stable log ends, and it may be aborted, which a moved batch cannot be.
+fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
+    let last_stable = machine.last_stable_offset();
+    mark.next_offset < last_stable || last_stable == machine.next_offset()
+}
+
+/// For a log that remembers `aborted_min` aborted transactions or more: the pass that drops their records, and so lets
+/// the log forget them. It is due whatever it frees.
+pub fn crowded<'a>(
+    aborted_min: usize,
+    machine: &PartitionMachine,
+    marks: impl DoubleEndedIterator<Item = &'a Mark>,
+) -> Option<Work> {
+    if machine.aborted_count() < aborted_min {
+        return None;
+    }
+    let begin = machine.log_start().max(machine.clean().end);
+    let mark = marks.rev().find(|mark| mark.next_offset > begin && is_stable(machine, mark))?;
+    let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(Some(mark)));
+    Some(Work { end: mark.next_offset, clean_bytes, dirty_bytes, overdue: true })
+}
+
 /// For a log that retention would delete up to `expired` if no cursor needed messages there: returns the checkpoint up
 /// to which the log can go once those messages are moved, and a low estimate of their bytes.
 pub fn held_back<'a>(
@@ -56,7 +79,7 @@ pub fn held_back<'a>(
     marks: impl DoubleEndedIterator<Item = &'a Mark>,
 ) -> Option<(Mark, u64)> {
     machine.needed_from().filter(|needed| *needed < expired)?;
-    let mark = marks.rev().find(|mark| mark.next_offset <= expired)?;
+    let mark = marks.rev().find(|mark| mark.next_offset <= expired && is_stable(machine, mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
     let needed = u128::from(machine.needed_in(begin, mark.next_offset));
@@ -70,7 +93,8 @@ pub fn held_back<'a>(
 /// moved, and a low estimate of their bytes. That frees removed records and the commands of cursors.
 pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a Mark>) -> Option<(Mark, u64)> {
     let stream = machine.stream();
-    let mark = marks.last().filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
+    let newest = marks.filter(|mark| is_stable(machine, mark)).last();
+    let mark = newest.filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
 
@@ -93,13 +117,13 @@ impl Rules {
         let oldest = now_ms.saturating_sub(self.lag_ms_min);
         let passed = |mark: &Mark| machine.dated(mark).newest().is_some_and(|newest| newest <= oldest);
         let old = |mark: &&Mark| self.lag_ms_min == 0 || passed(mark);
-        let mut dirty = marks.filter(dirty);
+        let mut dirty = marks.filter(dirty).filter(|mark| is_stable(machine, mark));
         // The records before the first checkpoint are at least as old as it is.
         // Half of the maximum lag is left for the pass.
         let first = dirty.next().filter(old)?;
         // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that
         // batch stays.
-        let waits = first.next_offset < machine.next_offset();
+        let waits = first.next_offset < machine.last_stable_offset();
         let overdue = waits && now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
         let last = dirty.rfind(old).unwrap_or(first);
         let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(Some(last)));

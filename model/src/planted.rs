@@ -63,6 +63,8 @@ bugs! {
     OldAnswerConfirms = "a follower's answer to an earlier request confirms a read (openraft's own proof: a paused leader finds such answers in its sockets)",
     PurgeBeforeMoved = "as soon as a compaction has begun, the log is purged as if all that lives had been moved",
     MoveKeepsOldest = "compaction keeps the oldest record of a key in place of the newest",
+    AbortedWinsKey = "compaction takes an aborted record for the newest of its key, and drops the committed one",
+    RestoreKeepsOpen = "a restore leaves open transactions open, so that a surviving producer commits a part of one",
     CheckpointForgetsMoves = "the checkpoint that a new replica gets does not say how far compaction had come",
     LearnerNotCaughtUp = "a new replica votes before it holds anything (openraft's add_learner returns early; etcd before learners)",
     ChangeForgotten = "a change of replicas is attended to only by whoever led the partition when it was asked for (a stuck reassignment)",

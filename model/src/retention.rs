@@ -1,9 +1,10 @@
 //! How long a topic keeps records: where the log start may move to, and how far apart checkpoints should be.
 //! The unit is what lies between two checkpoints, which is to Flotilla what a segment is to Kafka: deleted whole or
 //! not. Invariant: no record is chosen that is younger than `retention.ms`, and the newest `retention.bytes` stay.
+//! Nor is a record from the last stable offset on, which committed readers could not read yet.
 
 use crate::limits;
-use crate::partition::{Mark, NO_TIMESTAMP, State};
+use crate::partition::{Mark, NO_TIMESTAMP, PartitionMachine, State};
 use crate::planted::{self, Bug};
 use crate::stream::StreamState;
 
@@ -67,6 +68,19 @@ impl Rules {
         if stream.uses_ttls() { Self { ms: self.topic_ms, ..self } } else { self }
     }
 
+    /// The offset up to which age and size delete a log at `now_ms`, unless a cursor needs its records. `marks` are the
+    /// checkpoints of the log, oldest first.
+    pub fn expired<'a>(
+        &self,
+        now_ms: i64,
+        machine: &PartitionMachine,
+        marks: impl Iterator<Item = &'a Mark>,
+    ) -> Option<i64> {
+        let marks = machine.retention_marks(marks);
+        let expired = self.for_stream(machine.stream()).log_start(now_ms, machine.state(), marks.iter())?;
+        Some(expired.min(machine.last_stable_offset()))
+    }
+
     /// Where the log start should move to at `now_ms`, if it should: a mark's offset, or the end when everything is too
     /// old. `marks` are the checkpoints of the log, oldest first.
     pub fn log_start<'a>(
@@ -99,7 +113,7 @@ mod tests {
     use super::*;
     use crate::apply::At;
     use crate::command::Payload;
-    use crate::partition::{MovedBatch, Out, PartitionMachine, Relocation};
+    use crate::partition::{MovedBatch, Out, Relocation};
     use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
 
     fn marks() -> Vec<Mark> {
@@ -199,9 +213,8 @@ mod tests {
 
         /// Where the log start should move to at each of these times, when records are kept for 1,000 ms.
         fn starts<const N: usize>(&self, times: [i64; N]) -> [Option<i64>; N] {
-            let marks = self.machine.retention_marks(self.marks.iter());
             let rules = Rules::new(1_000, -1, i64::MAX, i64::MAX);
-            times.map(|now_ms| rules.log_start(now_ms, self.machine.state(), marks.iter()))
+            times.map(|now_ms| rules.expired(now_ms, &self.machine, self.marks.iter()))
         }
     }
 

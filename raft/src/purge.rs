@@ -3,7 +3,7 @@
 
 use model::NodeId;
 use model::compaction::{self, Work};
-use model::limits::SPARSE_BYTES;
+use model::limits::{ABORTED_CROWDED, SPARSE_BYTES};
 use model::partition::{History, Mark};
 use model::retention::{Rules, Segment};
 
@@ -67,8 +67,7 @@ impl Group {
     pub fn expired(&self, rules: &Rules, now_ms: i64) -> Option<i64> {
         self.published()
             .with_checkpoints(|machine, checkpoints| {
-                let marks = machine.retention_marks(checkpoints.marks());
-                let expired = rules.for_stream(machine.stream()).log_start(now_ms, machine.state(), marks.iter())?;
+                let expired = rules.expired(now_ms, machine, checkpoints.marks())?;
                 let start = machine.needed_from().map_or(expired, |needed| needed.min(expired));
                 (start > machine.log_start()).then_some(start)
             })
@@ -79,6 +78,13 @@ impl Group {
     pub fn compactable(&self, rules: &compaction::Rules, now_ms: i64) -> Option<Work> {
         self.published()
             .with_checkpoints(|machine, checkpoints| rules.work(now_ms, machine, checkpoints.marks()))
+            .flatten()
+    }
+
+    /// The part of a partition's log that must be moved because it holds too many aborted transactions, if any.
+    pub fn crowded(&self) -> Option<Work> {
+        self.published()
+            .with_checkpoints(|machine, checkpoints| compaction::crowded(ABORTED_CROWDED, machine, checkpoints.marks()))
             .flatten()
     }
 
@@ -94,9 +100,7 @@ impl Group {
         let (mark, left) = self
             .published()
             .with_checkpoints(|machine, checkpoints| {
-                let marks = machine.retention_marks(checkpoints.marks());
-                let expired =
-                    rules.for_stream(machine.stream()).log_start(now_ms, machine.state(), marks.iter()).max(trimmed)?;
+                let expired = rules.expired(now_ms, machine, checkpoints.marks()).max(trimmed)?;
                 compaction::held_back(expired, machine, checkpoints.marks())
             })
             .flatten()?;

@@ -297,9 +297,9 @@ impl PartitionMachine {
         self.with_last(from, to, self.stream.present(from, to))
     }
 
-    /// The ranges in order; and the last record of the log, so that a reader's position can reach its end.
+    /// The ranges in order; and the last stable record, so that a reader's position can reach the end of the log.
     fn with_last(&self, from: i64, to: i64, ranges: impl Iterator<Item = (i64, i64)>) -> Vec<(i64, i64)> {
-        let last = self.state.next_offset - 1;
+        let last = self.last_stable_offset() - 1;
         let last = (from..to).contains(&last).then_some((last, last + 1));
         let mut all: Vec<(i64, i64)> = ranges.chain(last).collect();
         all.sort_unstable();

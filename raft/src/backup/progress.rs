@@ -30,6 +30,15 @@ impl Progress {
         metrics.status.stopped.is_none().then_some(progress)
     }
 
+    /// Notes the replica's term at the end of a pause. Elections go on during a pause, and their winner may run on a node
+    /// that has not paused: what it applies reaches other groups, such as a transaction's marker, but not the copy.
+    pub fn note_term(&mut self, term: u64) {
+        if term > self.term {
+            self.term = term;
+            self.leads = None;
+        }
+    }
+
     /// The most advanced of a group's `replicas`; `None` if an absent replica may have acknowledged more.
     pub fn choose<'a>(replicas: &[&'a Self]) -> Option<&'a Self> {
         let is_confirmed = |leader: &Self| {
@@ -43,5 +52,26 @@ impl Progress {
             return None;
         }
         replicas.iter().copied().max_by_key(|one| (one.applied, one.leads.is_some()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn an_election_during_the_pause_leaves_no_replica_to_choose() {
+        let replica = |node| ReplicaId::new(NodeId(node), 1);
+        let is_chosen = |terms: [u64; 2]| {
+            let voters = vec![(1..=3).map(replica).collect()];
+            let mut leader = Progress { replica: replica(1), term: 2, applied: 5, leads: Some(voters) };
+            let mut follower = Progress { replica: replica(2), term: 1, applied: 4, leads: None };
+            leader.note_term(terms[0]);
+            follower.note_term(terms[1]);
+            Progress::choose(&[&leader, &follower]).is_some()
+        };
+        assert_eq!([[2, 1], [2, 2], [2, 3], [3, 3]].map(is_chosen), [true, true, false, false]);
     }
 }

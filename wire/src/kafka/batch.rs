@@ -194,6 +194,12 @@ impl Batch {
         self.with_times(self.header.attributes & !header::LOG_APPEND_TIME, newest_ms)
     }
 
+    /// A copy that belongs to no transaction, with a new CRC.
+    #[must_use]
+    pub fn without_transaction(&self) -> Self {
+        self.with_times(self.header.attributes & !header::TRANSACTIONAL, self.header.max_timestamp)
+    }
+
     fn with_times(&self, attributes: i16, max_timestamp: i64) -> Self {
         let mut header = BatchHeader { attributes, max_timestamp, ..self.header };
         let body = &self.bytes[HEADER_BYTES..];

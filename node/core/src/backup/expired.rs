@@ -60,7 +60,8 @@ impl BackupFolder {
             let batches = if is_append { payload.body.clone() } else { moved() };
 
             // A queue's entry also has a part that is no batch.
-            for batch in batches.iter().filter_map(|batch| BatchFacts::read_thinned(batch).ok()) {
+            let facts = batches.iter().filter_map(|batch| BatchFacts::read_thinned(batch).ok());
+            for batch in facts.filter(|batch| !batch.is_control()) {
                 if batch.max_timestamp != NO_TIMESTAMP && batch.max_timestamp < oldest_ms {
                     records += u64::from(batch.record_count.unsigned_abs());
                 } else if is_append {

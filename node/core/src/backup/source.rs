@@ -196,6 +196,11 @@ impl Backups {
             Some((backup.paused.take()?, backup.has_secrets))
         });
         let (Paused { pauses, mut report, image, controller }, has_secrets) = paused.ok_or(BackupError::TooSlow)?;
+        for group in self.cluster.rafts() {
+            if let Some(replica) = report.replicas.get_mut(&group.id()) {
+                replica.progress.note_term(group.status_now().term);
+            }
+        }
         drop(pauses);
         report.wall_ms = self.cluster.clock().wall_ms();
         report.names.insert(GroupId::CONTROLLER, "controller".to_owned());

@@ -1,9 +1,10 @@
 //! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
-//! expired or trimmed records around those that a cursor still needs, or a stream's removed records. One pass at a
-//! time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves more bytes than it frees only if
-//! `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` demands it, or the new keys do not fit into memory.
+//! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
+//! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
+//! more bytes than it frees only if the topic's configs demand it, or its new keys or aborted transactions are too many.
 mod keys;
 mod pass;
+mod selection;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use model::compaction::{Rules, Work};
 use model::controller::{Image, Topic};
 use tokio::time::sleep;
 
-use self::pass::{Outcome, Pass, Task};
+use self::pass::{Outcome, Pass};
+use self::selection::Task;
 use super::Log;
 use crate::router::LocalPartition;
 
@@ -63,17 +65,22 @@ impl Log {
         }
     }
 
-    /// The job for a partition led here, if its topic is compacted, a cursor holds back its retention or a trim, or it
-    /// is a stream with much to free.
+    /// The job for a partition led here, if its topic is compacted, it has too many aborted transactions, a cursor
+    /// holds back its retention or a trim, or it is a stream with much to free.
     fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
         // A pass would take the records that a restore has yet to bring for dropped ones.
         if !raft.knows_end() || !local.role().leads || raft.partition(|machine| machine.stream().is_loading())? {
             return None;
         }
-        let (task, work) = match self.compaction_of(&local) {
-            Some(rules) => (Task::Newest(rules), raft.compactable(&rules, now_ms)?),
-            None => {
+        let (task, work) = match (self.compaction_of(&local), raft.crowded()) {
+            (Some(rules), crowded) => match raft.compactable(&rules, now_ms) {
+                Some(work) => (Task::Newest(rules), Work { overdue: work.overdue || crowded.is_some(), ..work }),
+                // `min.compaction.lag.ms` protects only committed records.
+                None => (Task::Present, crowded?),
+            },
+            (None, Some(crowded)) => (Task::Present, crowded),
+            (None, None) => {
                 let node = Some(self.node_id());
                 let rules = self.of_topic(&local, |image, topic| self.policies.retention(image, topic, node))?;
                 match raft.held_back(&rules, now_ms, trims.get(&local.group()).copied()) {

@@ -11,7 +11,7 @@ pub const NO_PRODUCER: i64 = -1;
 const MAGIC: i8 = 2;
 const MAGIC_AT: usize = 16;
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
-const TRANSACTIONAL: i16 = 1 << 4;
+pub(super) const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 
 /// All fields of the header but the magic, which is 2. Timestamps are milliseconds since 1970.

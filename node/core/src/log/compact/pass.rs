@@ -1,22 +1,19 @@
-//! One compaction pass over one log: finds the records to keep (the newest of each key, or those that cursors need),
-//! then moves them in offset order, one committed entry at a time. Invariant: a tombstone is dropped only when it has
-//! expired and no older record of its key is left. Bounded: `storage.compaction_memory` for keys, `CHUNK_BYTES` of
-//! batches, `storage.compaction_bytes_per_second`.
+//! One compaction pass over one log: finds the records to keep (`selection`), then moves them in offset order, one
+//! committed entry at a time. Invariant: nothing is read or moved from the last stable offset on.
+//! Bounded: `storage.compaction_memory` for keys, `CHUNK_BYTES` of batches, `storage.compaction_bytes_per_second`.
 use std::time::Duration;
 
 use model::command::{Payload, Tag};
-use model::compaction::{Rules, Work};
+use model::compaction::Work;
 use model::cursor::ackset::{OffsetSet, Ranges};
 use model::machine::Reply;
 use model::partition::{MovedBatch, Relocation};
-use model::record::{LiveBatch, NO_HORIZON};
+use model::record::{BatchKind, LiveBatch};
 use model::stream;
 use tokio::time::{sleep, timeout};
-use wire::kafka::{Batch, batch::Record};
 
-use super::keys::Keys;
+use super::selection::{Selection, Task, committed_view};
 use crate::base::Error;
-use crate::base::message::BATCH_BYTES_MAX;
 use crate::log::Log;
 use crate::log::read::{bounds, bytes_of};
 use crate::log::types::Step;
@@ -57,6 +54,8 @@ pub(super) enum Abandoned {
     NoSpace(&'static str),
     #[error("what is at offset {0} is no batch")]
     NoBatch(i64),
+    #[error("the transaction at offset {0} is open")]
+    OpenTransaction(i64),
     #[error("it was not decided in time")]
     Undecided,
     #[error("refused: {0:?}")]
@@ -65,35 +64,6 @@ pub(super) enum Abandoned {
     Raft(#[from] raft::ProposeError),
     #[error(transparent)]
     Log(#[from] Error),
-}
-
-/// Which records stay.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Task {
-    /// The newest of each key.
-    Newest(Rules),
-    /// The records that a cursor still needs. The others are past their retention, or trimmed.
-    Needed,
-    /// The records of a stream that are not removed.
-    Present,
-}
-
-impl Task {
-    /// Whether `work` justifies starting a pass.
-    pub(super) fn is_due(&self, work: &Work) -> bool {
-        match self {
-            Task::Newest(rules) => rules.is_due(work),
-            Task::Needed | Task::Present => true,
-        }
-    }
-
-    /// The share of a log that a pass must free.
-    pub(super) fn freed_share_min(&self) -> f64 {
-        match self {
-            Task::Newest(rules) => rules.freed_share_min(),
-            Task::Needed | Task::Present => 0.5,
-        }
-    }
 }
 
 /// All batches in the offset range `from..to`.
@@ -109,9 +79,7 @@ pub(super) struct Pass<'a> {
     task: Task,
     work: Work,
     end: i64,
-    keys: Keys,
-    /// The ranges of the chunk at hand that stay, unless keys decide.
-    needed: Vec<(i64, i64)>,
+    selection: Selection,
     chunk_bytes: usize,
     /// Whether the pass moves so little, and frees so much, that it may run on a full disk.
     is_small: bool,
@@ -122,8 +90,8 @@ impl<'a> Pass<'a> {
         let storage = &log.config.storage;
         let eighth = storage.compaction_bytes_per_second / 8;
         let chunk_bytes = if eighth == 0 { CHUNK_BYTES.1 } else { eighth.clamp(CHUNK_BYTES.0, CHUNK_BYTES.1) } as usize;
-        let keys = Keys::new(storage.compaction_memory);
-        Self { log, local, task, work, end: work.end, keys, needed: Vec::new(), chunk_bytes, is_small: false }
+        let selection = Selection::new(task, storage.compaction_memory);
+        Self { log, local, task, work, end: work.end, selection, chunk_bytes, is_small: false }
     }
 
     pub(super) async fn run(mut self) -> Outcome {
@@ -146,11 +114,11 @@ impl<'a> Pass<'a> {
         self.move_all().await
     }
 
-    /// Excludes the log's last batch, from which readers learn where the log ends. Returns whether work is left.
+    /// Excludes the last stable batch, from which readers learn where the log ends. Returns whether work is left.
     async fn leave_last_batch(&mut self) -> Result<bool, Error> {
         let bounds = bounds(self.local)?;
         let mut end = self.end;
-        if end >= bounds.high_watermark {
+        if end >= bounds.last_stable {
             let find = |batch: LiveBatch| {
                 end = end.min(batch.base_offset);
                 Step::Stop
@@ -169,26 +137,16 @@ impl<'a> Pass<'a> {
         while at < self.end {
             let chunk = self.chunk(at).await?;
             for batch in &chunk.batches {
-                if self.keys.is_full() && batch.base_offset > begin {
+                if self.selection.is_full() && batch.base_offset > begin {
                     self.end = batch.base_offset;
                     return Ok(());
                 }
-                self.learn_batch(batch);
+                self.selection.learn(batch);
             }
             self.pace(bytes_of(&chunk.batches)).await;
             at = chunk.to;
         }
         Ok(())
-    }
-
-    fn learn_batch(&mut self, batch: &LiveBatch) {
-        let Some((view, stored)) = view(batch) else { return };
-        let records = view.records(BATCH_BYTES_MAX).into_iter().flatten().map_while(Result::ok);
-        for record in records {
-            if let Some(key) = &record.key {
-                self.keys.note(key, batch.base_offset + record.offset - stored);
-            }
-        }
     }
 
     /// Whether the pass would free enough bytes.
@@ -200,9 +158,8 @@ impl<'a> Pass<'a> {
         while at < self.end {
             let chunk = self.chunk(at).await?;
             for batch in &chunk.batches {
-                let bytes = batch.bytes.len() as u64;
-                before += bytes;
-                left += view(batch).map_or(bytes, |(view, stored)| self.left_of(batch, &view, stored, now_ms));
+                before += batch.bytes.len() as u64;
+                left += self.selection.left_of(batch, now_ms);
             }
             self.pace(bytes_of(&chunk.batches)).await;
             at = chunk.to;
@@ -216,19 +173,6 @@ impl<'a> Pass<'a> {
             Task::Newest(rules) => rules.is_worth_it(before, left),
             Task::Needed | Task::Present => 2 * left <= self.work.bytes(),
         })
-    }
-
-    /// About how many bytes of a batch would be left.
-    fn left_of(&self, batch: &LiveBatch, view: &Batch, stored: i64, now_ms: i64) -> u64 {
-        let bytes = batch.bytes.len() as u64;
-        let Ok(records) = view.records(BATCH_BYTES_MAX) else { return bytes };
-        let (mut all, mut kept) = (0, 0);
-        for record in records.map_while(Result::ok) {
-            let offset = batch.base_offset + record.offset - stored;
-            all += 1;
-            kept += u64::from(self.keeps(&Record { offset, ..record }, batch.horizon_ms, now_ms));
-        }
-        (bytes * kept).checked_div(all).unwrap_or(bytes)
     }
 
     async fn move_all(&mut self) -> Result<Outcome, Abandoned> {
@@ -278,7 +222,7 @@ impl<'a> Pass<'a> {
         }
 
         let mut needed = OffsetSet::default();
-        for (first, end) in &self.needed {
+        for (first, end) in &self.selection.needed {
             needed.insert(*first, *end);
         }
         let dropped = Ranges::of(needed.gaps(from, to));
@@ -333,48 +277,22 @@ impl<'a> Pass<'a> {
             Task::Needed => machine.needed(begin, chunk.to),
             Task::Present => machine.present(begin, chunk.to),
         });
-        self.needed = needed.ok_or(Error::UnknownPartition)?;
+        self.selection.needed = needed.ok_or(Error::UnknownPartition)?;
+        self.selection.last_stable = bounds.last_stable;
         Ok(chunk)
     }
 
-    /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
-    /// Compaction by key drops records without a key, as in Kafka.
-    fn keeps(&self, record: &Record, horizon_ms: i64, now_ms: i64) -> bool {
-        if let Task::Needed | Task::Present = self.task {
-            let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
-            return after.checked_sub(1).is_some_and(|place| record.offset < self.needed[place].1);
-        }
-        let expired = horizon_ms != NO_HORIZON && horizon_ms <= now_ms && record.value.is_none();
-        record.key.as_ref().is_some_and(|key| self.keys.is_newest(key, record.offset)) && !expired
-    }
-
-    /// Removes the dropped records from a batch. A batch with unreadable records is kept whole, and bytes that are no
-    /// batch end the pass.
+    /// What remains of a batch. An open transaction, or bytes that are no batch, end the pass.
     fn thin(&self, batch: &LiveBatch, now_ms: i64) -> Result<Option<MovedBatch>, Abandoned> {
-        let (view, _) = view(batch).ok_or(Abandoned::NoBatch(batch.base_offset))?;
-        let mut tombstones = false;
-        let thinned = view.thin(batch.base_offset, batch.leader_epoch, BATCH_BYTES_MAX, |record| {
-            let keeps = self.keeps(record, batch.horizon_ms, now_ms);
-            tombstones |= keeps && record.value.is_none();
-            keeps
-        });
-        let bytes = match thinned {
-            Ok(Some(bytes)) => bytes,
-            Ok(None) => return Ok(None),
-            Err(error) => {
-                let (group, offset) = (self.local.group().0, batch.base_offset);
-                tracing::warn!(group, partition = self.local.name(), offset, %error, "a batch is kept that cannot be read");
-                view.placed(batch.base_offset, batch.leader_epoch)
-            }
-        };
-        let horizon_ms = match batch.horizon_ms {
-            NO_HORIZON if tombstones => match self.task {
-                Task::Newest(rules) => self.log.clock.stamp_ms().saturating_add(rules.tombstone_ms),
-                Task::Needed | Task::Present => NO_HORIZON,
-            },
-            known => known,
-        };
-        Ok(Some(MovedBatch { bytes, horizon_ms }))
+        if batch.kind == BatchKind::Open {
+            return Err(Abandoned::OpenTransaction(batch.base_offset));
+        }
+        let view = committed_view(batch).ok_or(Abandoned::NoBatch(batch.base_offset))?;
+        Ok(self.selection.thin(batch, &view, now_ms, self.log.clock.stamp_ms()).unwrap_or_else(|error| {
+            let (group, offset) = (self.local.group().0, batch.base_offset);
+            tracing::warn!(group, partition = self.local.name(), offset, %error, "a batch is kept that cannot be read");
+            Some(MovedBatch { bytes: view.placed(offset, batch.leader_epoch), horizon_ms: batch.horizon_ms })
+        }))
     }
 
     async fn pace(&self, bytes: usize) {
@@ -383,11 +301,4 @@ impl<'a> Pass<'a> {
             sleep(Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
         }
     }
-}
-
-/// Parses a batch, and returns it with the base offset in its stored header.
-fn view(batch: &LiveBatch) -> Option<(Batch, i64)> {
-    let view = Batch::take(&mut batch.bytes.clone()).ok()?;
-    let stored = view.header().base_offset;
-    Some((view, stored))
 }

@@ -1,0 +1,152 @@
+//! Which records a compaction pass keeps: the newest of each key, those that cursors need, or all that are present.
+//! Invariants: a tombstone is dropped only when it has expired and no older record of its key is left. An aborted
+//! record wins no key and is never moved. A moved record belongs to no transaction, so no reader needs its marker.
+use model::compaction::{Rules, Work};
+use model::partition::MovedBatch;
+use model::planted::{self, Bug};
+use model::record::{BatchKind, LiveBatch, NO_HORIZON};
+use wire::kafka::Batch;
+use wire::kafka::batch::{BatchError, Record};
+
+use super::keys::Keys;
+use crate::base::message::BATCH_BYTES_MAX;
+
+/// Which records stay.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Task {
+    /// The newest of each key.
+    Newest(Rules),
+    /// The records that a cursor still needs. The others are past their retention, or trimmed.
+    Needed,
+    /// The records that no stream has removed.
+    Present,
+}
+
+impl Task {
+    /// Whether `work` justifies starting a pass.
+    pub(super) fn is_due(&self, work: &Work) -> bool {
+        match self {
+            Task::Newest(rules) => rules.is_due(work),
+            Task::Needed | Task::Present => true,
+        }
+    }
+
+    /// The share of a log that a pass must free.
+    pub(super) fn freed_share_min(&self) -> f64 {
+        match self {
+            Task::Newest(rules) => rules.freed_share_min(),
+            Task::Needed | Task::Present => 0.5,
+        }
+    }
+}
+
+pub(super) struct Selection {
+    task: Task,
+    keys: Keys,
+    /// The ranges of the chunk at hand that stay, unless keys decide.
+    pub(super) needed: Vec<(i64, i64)>,
+    /// The last stable offset when that chunk was read.
+    pub(super) last_stable: i64,
+}
+
+impl Selection {
+    pub(super) fn new(task: Task, key_bytes: usize) -> Self {
+        Self { task, keys: Keys::new(key_bytes), needed: Vec::new(), last_stable: 0 }
+    }
+
+    /// Whether the keys have filled their memory.
+    pub(super) fn is_full(&self) -> bool {
+        self.keys.is_full()
+    }
+
+    /// Notes the keys of a batch. Call it in offset order.
+    pub(super) fn learn(&mut self, batch: &LiveBatch) {
+        if batch.kind != BatchKind::Data && !planted::is(Bug::AbortedWinsKey) {
+            return;
+        }
+        for record in records(batch).into_iter().flatten() {
+            if let Some(key) = &record.key {
+                self.keys.note(key, record.offset);
+            }
+        }
+    }
+
+    /// About how many bytes of a batch would be left.
+    pub(super) fn left_of(&self, batch: &LiveBatch, now_ms: i64) -> u64 {
+        if self.drops_whole(batch) {
+            return 0;
+        }
+        let (mut all, mut kept) = (0, 0);
+        for record in records(batch).into_iter().flatten() {
+            all += 1;
+            kept += u64::from(self.keeps(&record, batch.horizon_ms, now_ms));
+        }
+        let bytes = batch.bytes.len() as u64;
+        (bytes * kept).checked_div(all).unwrap_or(bytes)
+    }
+
+    /// Removes the dropped records from a batch and its `view`. Tombstones are judged by `now_ms`, and get their
+    /// horizon from `stamp_ms`.
+    pub(super) fn thin(
+        &self,
+        batch: &LiveBatch,
+        view: &Batch,
+        now_ms: i64,
+        stamp_ms: i64,
+    ) -> Result<Option<MovedBatch>, BatchError> {
+        if self.drops_whole(batch) {
+            return Ok(None);
+        }
+        let mut tombstones = false;
+        let thinned = view.thin(batch.base_offset, batch.leader_epoch, BATCH_BYTES_MAX, |record| {
+            let keeps = self.keeps(record, batch.horizon_ms, now_ms);
+            tombstones |= keeps && record.value.is_none();
+            keeps
+        })?;
+        let horizon_ms = match batch.horizon_ms {
+            NO_HORIZON if tombstones => match self.task {
+                Task::Newest(rules) => stamp_ms.saturating_add(rules.tombstone_ms),
+                // Older records of the key move along, and a later pass by key reads no keys in the moved part.
+                Task::Needed | Task::Present => i64::MAX,
+            },
+            known => known,
+        };
+        Ok(thinned.map(|bytes| MovedBatch { bytes, horizon_ms }))
+    }
+
+    /// A marker stays only as the batch from which readers learn where the log ends. A fetch leaves aborted records out
+    /// by itself, and a client forgets its list of aborted transactions with each response.
+    fn drops_whole(&self, batch: &LiveBatch) -> bool {
+        match batch.kind {
+            BatchKind::Data | BatchKind::Open => false,
+            BatchKind::Aborted => true,
+            BatchKind::Marker => batch.next_offset < self.last_stable,
+        }
+    }
+
+    /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
+    /// Compaction by key drops records without a key, as in Kafka.
+    fn keeps(&self, record: &Record, horizon_ms: i64, now_ms: i64) -> bool {
+        if let Task::Needed | Task::Present = self.task {
+            let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
+            return after.checked_sub(1).is_some_and(|place| record.offset < self.needed[place].1);
+        }
+        let expired = horizon_ms != NO_HORIZON && horizon_ms <= now_ms && record.value.is_none();
+        record.key.as_ref().is_some_and(|key| self.keys.is_newest(key, record.offset)) && !expired
+    }
+}
+
+/// Parses a batch. Committed records leave their transaction, since its marker goes.
+pub(super) fn committed_view(batch: &LiveBatch) -> Option<Batch> {
+    let view = Batch::take(&mut batch.bytes.clone()).ok()?;
+    let is_committed = batch.kind == BatchKind::Data && view.header().is_transactional();
+    Some(if is_committed { view.without_transaction() } else { view })
+}
+
+/// The readable records of a batch, with their offsets in the log.
+fn records(batch: &LiveBatch) -> Option<impl Iterator<Item = Record> + use<>> {
+    let view = Batch::take(&mut batch.bytes.clone()).ok()?;
+    let (base, stored) = (batch.base_offset, view.header().base_offset);
+    let records = view.records(BATCH_BYTES_MAX).ok()?.map_while(Result::ok);
+    Some(records.map(move |record| Record { offset: base + record.offset - stored, ..record }))
+}
