@@ -4,6 +4,7 @@
 mod partial;
 mod streams;
 mod topic;
+mod transactions;
 mod troubles;
 
 use std::fs;
