@@ -152,8 +152,9 @@ mod tests {
     use super::*;
     use crate::apply::At;
     use crate::command::Payload;
-    use crate::partition::Out;
+    use crate::partition::{AbortedTransaction, Out, Write};
     use crate::record::{sample_batch, sample_facts};
+    use crate::testing::open_from;
 
     const RULES: Rules = Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 0 };
 
@@ -205,6 +206,27 @@ mod tests {
         assert_eq!(RULES.work(0, &machine, marks.iter()).map(|work| work.end), Some(10));
         let last = RULES.work(i64::MAX, &machine, marks[3..].iter()).unwrap();
         assert!(!last.overdue, "the checkpoint may be all that is left: {last:?}");
+    }
+
+    #[test]
+    fn a_pass_ends_before_the_last_stable_batch() {
+        let (machine, marks) = log();
+        let end = |last_stable| RULES.work(0, &open_from(last_stable, &machine), marks.iter()).map(|work| work.end);
+        assert_eq!([3, 4, 6, 7, 9].map(end), [None, Some(3), Some(3), Some(6), Some(6)]);
+    }
+
+    #[test]
+    fn many_aborted_transactions_force_a_pass_over_the_stable_log() {
+        let (machine, marks) = log();
+        let aborted = Write::Aborted(AbortedTransaction { producer_id: 2, first_offset: 0, marker_offset: 1 });
+        let machine = PartitionMachine::restore(machine.rows().into_iter().chain([aborted]));
+        let forced = |aborted_min, machine: &PartitionMachine| {
+            crowded(aborted_min, machine, marks.iter()).map(|work| (work.end, work.overdue))
+        };
+        assert_eq!(forced(2, &machine), None);
+        assert_eq!(forced(1, &machine), Some((9, true)));
+        assert_eq!(forced(1, &open_from(7, &machine)), Some((6, true)));
+        assert_eq!(forced(1, &open_from(2, &machine)), None);
     }
 
     #[test]

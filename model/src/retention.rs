@@ -115,6 +115,7 @@ mod tests {
     use crate::command::Payload;
     use crate::partition::{MovedBatch, Out, Relocation};
     use crate::record::{NO_HORIZON, sample_batch, sample_facts, thinned_batch};
+    use crate::testing::open_from;
 
     fn marks() -> Vec<Mark> {
         let mark = |n: i64| Mark {
@@ -224,6 +225,14 @@ mod tests {
         assert_eq!(log.starts([9_000]), [Some(1)], "the record is there, and young");
         log.apply(Payload::log_start(0, 2));
         assert_eq!(log.starts([1_300, 1_301, 1_400, 1_401]), [None, Some(3), Some(3), Some(4)]);
+    }
+
+    #[test]
+    fn age_and_size_stop_at_an_open_transaction() {
+        let mut log = Log::of(&[100, 200, 300, 400]);
+        log.machine = open_from(2, &log.machine);
+        assert_eq!(log.starts([1_101, 1_301, 9_000]), [Some(1), Some(2), Some(2)]);
+        assert_eq!(Rules::new(-1, 0, i64::MAX, i64::MAX).expired(0, &log.machine, log.marks.iter()), Some(2));
     }
 
     #[test]

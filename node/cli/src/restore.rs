@@ -28,6 +28,8 @@ const NAMED_MAX: usize = 10;
 const STRINGS_WARNING: &str = "Redis' strings expire even with --keep-expired, or a lock would be held for ever";
 const PARTIAL_WARNING: &str = "the backup is partial, and a partition that is missing starts empty. Reset the groups \
     that read such a partition (`flotilla group reset`), or they may skip its new records";
+const TORN_WARNING: &str = "a partial backup can tear Kafka transactions: one may return with only some of its records \
+    and offsets, although it was committed";
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -94,6 +96,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let expired = cluster.expired(soon_ms)?;
     let mut warnings = warnings(&cluster, &expired, soon_ms);
     let mut report = json!({ "time": time, "nodes": nodes, "expired": expired, "left_out": left_out });
+    let aborted = cluster.aborted_transactions()?;
+    report["aborted_transactions"] = json!(aborted);
+    if aborted > 0 {
+        lines.push(("transactions", format!("{aborted} open, aborted")));
+    }
     if options.keep_expired {
         let limits = "retention.ms of the topics, max_age of NATS' streams and offsets.retention.minutes";
         lines.push(("retention", format!("off: set {limits} again")));
@@ -165,7 +172,7 @@ fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> V
     }
 
     if !cluster.manifest.left_out.is_empty() {
-        warnings.push(PARTIAL_WARNING.to_owned());
+        warnings.extend([PARTIAL_WARNING, TORN_WARNING].map(str::to_owned));
     }
     warnings.extend(security_warnings(cluster).into_iter().map(str::to_owned));
     warnings

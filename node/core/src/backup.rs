@@ -6,6 +6,7 @@ mod expired;
 mod folder;
 mod restore;
 mod source;
+mod transactions;
 
 pub use choice::ChosenReplica;
 pub use expired::ExpiredRecords;

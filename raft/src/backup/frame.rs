@@ -6,11 +6,12 @@ use std::io::{self, BufRead, Read};
 use bytes::{Buf, BufMut, Bytes};
 use model::command::Payload;
 use model::controller::Snapshot;
+use model::coordinator::CoordinatorMachine;
 use model::partition::PartitionMachine;
 use model::{At, Out};
 use storage::codec;
 
-use crate::snapshot::{checkpoint, image_codec};
+use crate::snapshot::{checkpoint, image_codec, shard_codec};
 use crate::types::invalid;
 
 pub(super) const HEAD_BYTES: usize = 25;
@@ -77,6 +78,17 @@ impl Frame {
     /// The frame holds no image that this build reads.
     pub fn image(&self) -> io::Result<Snapshot> {
         image_codec::decode(&self.data, usize::MAX).map_err(|error| invalid("the cluster's metadata", error))
+    }
+
+    /// Decodes a shard's frame. Its copy has no other, since the node folds even unapplied entries into the snapshot.
+    ///
+    /// # Errors
+    /// The frame is an entry, or holds no shard that this build reads.
+    pub fn shard(&self) -> io::Result<CoordinatorMachine> {
+        if !self.is_snapshot {
+            return Err(invalid("copy", "a shard has an entry besides its snapshot"));
+        }
+        shard_codec::decode(&self.data, usize::MAX).map_err(|error| invalid("snapshot", error))
     }
 
     #[must_use]

@@ -30,8 +30,8 @@ impl Progress {
         metrics.status.stopped.is_none().then_some(progress)
     }
 
-    /// Notes the replica's term at the end of a pause. Elections go on during a pause, and their winner may run on a node
-    /// that has not paused: what it applies reaches other groups, such as a transaction's marker, but not the copy.
+    /// Notes the replica's term at the end of a pause. Elections go on meanwhile, and their winner may run on a node
+    /// that has not paused. The copy would lack its decisions, but hold their effects, such as a transaction's marker.
     pub fn note_term(&mut self, term: u64) {
         if term > self.term {
             self.term = term;

@@ -1,10 +1,12 @@
 //! Writes a replica from the frames of a copy, into a store that no node runs on.
 //! Invariant: every membership in the copy is replaced, so the replica never names a member of the copied cluster.
+//! A shard's open transactions abort, by a rewrite that depends on the copy alone and so is alike on every machine.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use model::command::{Payload, Tag};
+use model::planted::{self, Bug};
 use model::retention::Segment;
 use model::stream::{Batch, Command, DeadlineCommand};
 use model::{GroupId, ReplicaId};
@@ -13,6 +15,7 @@ use storage::{LogEntry, Reader, Writer, codec};
 
 use super::frame::Frame;
 use crate::log_store::{LogStore, unwatched};
+use crate::snapshot::shard_codec;
 use crate::state_machine::StateMachine;
 use crate::types::{
     Ballot, EntryPayload, Membership, SnapshotMeta, StoredMembership, from_stored, invalid, log_id, to_stored,
@@ -57,7 +60,12 @@ impl Restore {
         let mut run = Vec::new();
         let mut run_bytes = 0;
         for frame in frames {
-            let frame = frame?;
+            let mut frame = frame?;
+            if self.kind == Kind::Coordinator && !planted::is(Bug::RestoreKeepsOpen) {
+                let mut shard = frame.shard()?;
+                shard.restore_transactions();
+                frame.data = shard_codec::encode(&shard);
+            }
             if frame.is_snapshot {
                 let last = log_id(frame.term, frame.index);
                 let last_membership = StoredMembership::new(Some(last), self.membership());

@@ -55,6 +55,7 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
         listed if listed.contains("replies") => Err(listed),
         _ => Ok(()),
     });
+    assert!(run(&source, "restore copy --dry-run", "").errors.contains("can tear Kafka transactions"));
     let lacking = run(&source, "restore copy --topic scratch --as again", "");
     assert!(lacking.errors.contains("the backup is partial, and lacks all of scratch-0"), "{}", lacking.errors);
     drop(restored);

@@ -1,10 +1,10 @@
 //! `flotilla restore --topic`: produces the records of one topic in a backup to a new topic of a running cluster.
-//! Invariants: no existing topic is written to; each record is written once, to its partition, in its order; the new
-//! topic stamps and deletes nothing until all records are there.
+//! Invariants: no existing topic is written to; each committed record is written once, to its partition, in its order,
+//! and outside any transaction; the new topic stamps and deletes nothing until all records are there.
 
 mod stream;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
+use model::record::BatchKind;
 use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
 use node_core::base::message::{Content, PROPERTIES};
 use node_core::queues::StreamDeclaration;
@@ -21,7 +22,7 @@ use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 
-use super::{Options, SOON_MS, verify};
+use super::{Options, SOON_MS, TORN_WARNING, verify};
 use crate::client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
 use crate::client_of;
 use crate::{output, terminal};
@@ -62,6 +63,14 @@ struct Target {
     configs: BTreeMap<String, String>,
 }
 
+/// What the new topic has got.
+#[derive(Default)]
+struct Restored {
+    records: u64,
+    /// The open transactions whose records are left out, by producer id and number.
+    aborted: BTreeSet<(i64, u64)>,
+}
+
 pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
     let saved = Saved::open(BackupFolder(options.backup.clone()), name)?;
     verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
@@ -83,10 +92,14 @@ pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
     let mut report = json!({ "time": time, "topic": target.name, "partitions": target.partitions,
         "configs": target.configs, "expired": expired.as_slice(), "left_out": left_out });
     if !options.dry_run {
-        let records = target.restore(&saved).await?;
+        let Restored { records, aborted } = target.restore(&saved).await?;
         let partitions = output::counted(saved.topic.partitions.len() as u64, "partition");
         lines.push(("new topic", format!("{}, {} in {partitions}", target.name, output::counted(records, "record"))));
         report["records"] = json!(records);
+        report["aborted_transactions"] = json!(aborted.len());
+        if !aborted.is_empty() {
+            lines.push(("transactions", format!("{} open, left out", aborted.len())));
+        }
     }
     if options.keep_expired {
         lines.push(("retention", "off: set retention.ms of the topic again".to_owned()));
@@ -102,6 +115,10 @@ fn warn(saved: &Saved, target: &Target) {
             "the topic held queue {}; its messages return as records, settled ones too, but not the queue",
             queue.name
         ));
+    }
+    let is_shard = |group| saved.image.partition_of_group(group).is_some_and(|(topic, _)| topic.is_internal());
+    if saved.manifest.left_out.keys().any(|group| saved.has(*group) || is_shard(*group)) {
+        output::warn(TORN_WARNING);
     }
     if target.replication == -1 {
         output::warn("the cluster has too few nodes for the topic's replicas, so it gets the default number");
@@ -211,8 +228,8 @@ impl Target {
         }
     }
 
-    /// Creates and fills the topic, and returns the number of its records.
-    async fn restore(&self, saved: &Saved) -> anyhow::Result<u64> {
+    /// Creates and fills the topic.
+    async fn restore(&self, saved: &Saved) -> anyhow::Result<Restored> {
         let name = &self.name;
         let mut configs = self.configs.clone();
         configs.extend(WHILE_LOADING.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -227,7 +244,7 @@ impl Target {
         filled.with_context(|| format!("topic {name} is incomplete; run `flotilla topic rm {name}` and try again"))
     }
 
-    async fn fill(&self, saved: &Saved) -> anyhow::Result<u64> {
+    async fn fill(&self, saved: &Saved) -> anyhow::Result<Restored> {
         let parts = || saved.manifest.parts.iter().filter(|(group, _)| saved.has(**group));
         let mut loader = Loader {
             producer: Producer::new(self.client.clone(), 2 * COMMAND_TIMEOUT).await?,
@@ -235,13 +252,13 @@ impl Target {
             batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
             bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
             has_user_ids: false,
+            restored: Restored::default(),
         };
 
-        let mut records = 0;
         for (index, partition) in (0..).zip(&saved.topic.partitions) {
             if saved.manifest.parts.contains_key(&partition.group) {
-                let loaded = loader.partition(&saved.folder, partition.group, index).await;
-                records += loaded.with_context(|| format!("partition {index}"))?;
+                let loaded = loader.partition(saved, partition.group, index).await;
+                loaded.with_context(|| format!("partition {index}"))?;
             }
         }
         self.set_own_configs().await?;
@@ -255,7 +272,7 @@ impl Target {
                 );
             });
         }
-        Ok(records)
+        Ok(loader.restored)
     }
 
     async fn set_own_configs(&self) -> Result<(), Error> {
@@ -285,17 +302,27 @@ struct Loader<'a> {
     batch_bytes_max: usize,
     bar: ProgressBar,
     has_user_ids: bool,
+    restored: Restored,
 }
 
 impl Loader<'_> {
-    /// Copies the records of `group` to the partition `index`, and returns their number.
-    async fn partition(&mut self, folder: &BackupFolder, group: GroupId, index: i32) -> anyhow::Result<u64> {
-        let mut replay = folder.replay(group)?;
-        let mut records = 0;
+    /// Copies the committed records of `group` to the partition `index`.
+    async fn partition(&mut self, saved: &Saved, group: GroupId, index: i32) -> anyhow::Result<()> {
+        let mut replay = saved.folder.replay(group)?;
+        let committed = saved.folder.committed_producers(&saved.manifest, &saved.image, replay.machine())?;
+        let aborted = replay.machine().open_transactions().filter(|open| !committed.contains(&open.producer.id));
+        self.restored.aborted.extend(aborted.map(|open| (open.producer.id, open.begin.number)));
+
         let mut open = BatchBuilder::new(Compression::None);
         while let Some(mut live) = replay.next_batch()? {
             self.bar.inc(live.bytes.len() as u64);
             let batch = Batch::take(&mut live.bytes)?;
+            match live.kind {
+                BatchKind::Data => {}
+                BatchKind::Open if committed.contains(&batch.header().producer_id) => {}
+                BatchKind::Open | BatchKind::Aborted | BatchKind::Marker => continue,
+            }
+
             for record in batch.records(UNPACKED_BYTES_MAX)? {
                 let record = record?;
                 let offset = live.base_offset + record.offset.wrapping_sub(batch.header().base_offset);
@@ -310,11 +337,10 @@ impl Loader<'_> {
                 }
                 self.has_user_ids = self.has_user_ids || has_user_id(&record);
                 push(&mut open, record);
-                records += 1;
+                self.restored.records += 1;
             }
         }
-        self.send(index, open).await?;
-        Ok(records)
+        Ok(self.send(index, open).await?)
     }
 
     async fn send(&mut self, index: i32, batch: BatchBuilder) -> Result<(), Error> {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use model::GroupId;
 use model::controller::Snapshot;
+use model::coordinator::CoordinatorMachine;
 use raft::backup::{Frame, Replay};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -240,11 +241,18 @@ impl BackupFolder {
 
     /// The controller's one frame, and the metadata in it.
     pub fn controller(&self) -> Result<(Frame, Snapshot), Error> {
-        let frames = self.frames(GroupId::CONTROLLER);
-        let first = frames.and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
-        let frame = first.map_err(Error::at(&self.path_of(GroupId::CONTROLLER)))?;
+        let frame = self.only_frame(GroupId::CONTROLLER)?;
         let metadata = frame.image().map_err(|_| Error::Newer)?;
         Ok((frame, metadata))
+    }
+
+    pub(super) fn shard(&self, group: GroupId) -> Result<CoordinatorMachine, Error> {
+        self.only_frame(group)?.shard().map_err(|_| Error::Newer)
+    }
+
+    fn only_frame(&self, group: GroupId) -> Result<Frame, Error> {
+        let first = self.frames(group).and_then(|mut frames| frames.next().ok_or(io::ErrorKind::UnexpectedEof)?);
+        first.map_err(Error::at(&self.path_of(group)))
     }
 
     /// The records of a partition.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Buf;
+use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::topology::LogKind;
 use model::controller::{ControllerMachine, Image, STORAGE_VERSION};
 use model::level::Level;
@@ -96,6 +97,16 @@ impl NewCluster {
             }
         }
         names
+    }
+
+    /// How many transactions were open, and abort in the new cluster.
+    pub fn aborted_transactions(&self) -> Result<usize, Error> {
+        let shards = self.image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.partitions.iter());
+        let mut aborted = 0;
+        for shard in shards.filter(|shard| self.manifest.parts.contains_key(&shard.group)) {
+            aborted += self.folder.shard(shard.group)?.restore_transactions();
+        }
+        Ok(aborted)
     }
 
     /// The size of the partitions that go to `node`.

@@ -1,7 +1,7 @@
 //! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
 //! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
 //! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
-//! more bytes than it frees only if the topic's configs demand it, or its new keys or aborted transactions are too many.
+//! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many.
 mod keys;
 mod pass;
 mod selection;

@@ -150,3 +150,66 @@ fn records(batch: &LiveBatch) -> Option<impl Iterator<Item = Record> + use<>> {
     let records = view.records(BATCH_BYTES_MAX).ok()?.map_while(Result::ok);
     Some(records.map(move |record| Record { offset: base + record.offset - stored, ..record }))
 }
+
+#[cfg(test)]
+mod tests {
+    use wire::compression::Compression;
+    use wire::kafka::batch::{BatchBuilder, Marker};
+
+    use super::*;
+
+    const BY_KEY: Task =
+        Task::Newest(Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 10 });
+
+    /// One producer's batches from offset 0 on. Each is a marker, or a tombstone of the same key.
+    fn log(kinds: &[BatchKind]) -> Vec<LiveBatch> {
+        let mut record = BatchBuilder::new(Compression::None).producer(7, 0, 0).transactional();
+        record.push(0, Some(&b"key"[..]), None);
+        let record = record.build().unwrap();
+        let marker = Marker { producer_id: 7, producer_epoch: 0, is_commit: true, coordinator_epoch: 1 }.build(0);
+
+        let batch = |(base_offset, &kind): (i64, &BatchKind)| LiveBatch {
+            base_offset,
+            next_offset: base_offset + 1,
+            leader_epoch: 1,
+            bytes: if kind == BatchKind::Marker { marker.clone() } else { record.clone() },
+            horizon_ms: NO_HORIZON,
+            kind,
+        };
+        (0..).zip(kinds).map(batch).collect()
+    }
+
+    /// The base offset and the horizon of each batch that a pass moves. Cursors need every offset.
+    fn moved(task: Task, log: &[LiveBatch], last_stable: i64) -> Vec<(i64, i64)> {
+        let mut selection = Selection { needed: vec![(0, i64::MAX)], last_stable, ..Selection::new(task, 1 << 10) };
+        log.iter().for_each(|batch| selection.learn(batch));
+
+        let mut moved = Vec::new();
+        for batch in log {
+            let thinned = selection.thin(batch, &committed_view(batch).unwrap(), 0, 0).unwrap();
+            assert_eq!(selection.left_of(batch, 0) > 0, thinned.is_some());
+            if let Some(MovedBatch { mut bytes, horizon_ms }) = thinned {
+                let left = Batch::take(&mut bytes).unwrap();
+                left.check_crc().unwrap();
+                assert_eq!(left.header().is_transactional(), left.header().is_control());
+                moved.push((left.header().base_offset, horizon_ms));
+            }
+        }
+        moved
+    }
+
+    #[test]
+    fn an_aborted_record_wins_no_key_and_markers_go_at_once() {
+        let log = log(&[BatchKind::Data, BatchKind::Data, BatchKind::Marker, BatchKind::Aborted, BatchKind::Marker]);
+        assert_eq!(moved(BY_KEY, &log, 6), [(1, 10)]);
+    }
+
+    #[test]
+    fn other_passes_keep_committed_records_and_only_the_marker_that_ends_the_log() {
+        let log = log(&[BatchKind::Data, BatchKind::Marker, BatchKind::Aborted, BatchKind::Marker]);
+        for task in [Task::Needed, Task::Present] {
+            assert_eq!(moved(task, &log, 5), [(0, i64::MAX)]);
+            assert_eq!(moved(task, &log, 4), [(0, i64::MAX), (3, NO_HORIZON)]);
+        }
+    }
+}
