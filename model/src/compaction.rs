@@ -151,10 +151,12 @@ impl Rules {
 mod tests {
     use super::*;
     use crate::apply::At;
-    use crate::command::Payload;
-    use crate::partition::{AbortedTransaction, Out, Write};
-    use crate::record::{sample_batch, sample_facts};
+    use crate::command::{Flags, Payload};
+    use crate::cursor::MessageMeta;
+    use crate::partition::{AbortedTransaction, Out, Relocation, Write};
+    use crate::record::{BatchFacts, CONTROL_BIT, TRANSACTIONAL_BIT, sample_batch, sample_facts};
     use crate::testing::open_from;
+    use crate::transaction::{Begin, End, Outcome, Step};
 
     const RULES: Rules = Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 0 };
 
@@ -227,6 +229,32 @@ mod tests {
         assert_eq!(forced(1, &machine), Some((9, true)));
         assert_eq!(forced(1, &open_from(7, &machine)), Some((6, true)));
         assert_eq!(forced(1, &open_from(2, &machine)), None);
+    }
+
+    #[test]
+    fn a_checkpoint_with_an_open_transaction_needs_no_moved_marker() {
+        let entry = |attributes, step| {
+            let facts =
+                BatchFacts { attributes, producer_id: 1, producer_epoch: 0, base_sequence: 0, ..sample_facts(1, 0) };
+            let meta = MessageMeta { transaction: Some(step), ..MessageMeta::default() };
+            Payload::append_queue(0, Flags::KAFKA, vec![sample_batch(&facts, 0)], &[meta])
+        };
+        let apply = |machine: &mut PartitionMachine, payload: Payload| {
+            machine.apply(At { index: machine.applied().0 + 1, term: 1, leader_ts: 0 }, &payload, &mut Out::default());
+            (machine.last_stable_offset(), machine.aborted_count())
+        };
+        let mut leader = PartitionMachine::new();
+        apply(&mut leader, entry(TRANSACTIONAL_BIT, Step::Begin(Begin { number: 1, shard: 0, digest: 0 })));
+        let mut replica = PartitionMachine::from_checkpoint(leader.checkpoint(0, &mut Out::default()), 4).unwrap();
+
+        let abort = Step::End(End { number: 1, outcome: Outcome::Abort, next_epoch: 0 });
+        let later = [
+            entry(TRANSACTIONAL_BIT | CONTROL_BIT, abort),
+            Payload::append(0, vec![sample_batch(&sample_facts(1, 0), 0)]),
+            Relocation { after: 0, from: 0, to: 2, batches: Vec::new() }.payload(0),
+        ];
+        assert_eq!(replica.last_stable_offset(), 0);
+        assert_eq!(later.map(|payload| apply(&mut replica, payload)), [(2, 1), (3, 1), (3, 0)]);
     }
 
     #[test]
