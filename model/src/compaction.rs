@@ -1,6 +1,6 @@
 //! Decides when the log of a compacted topic is worth a pass, and up to which offset. It follows Kafka's log cleaner,
 //! with checkpoints for segments: records after the newest checkpoint are never compacted.
-//! Invariant: no record younger than `min.compaction.lag.ms` is chosen.
+//! Invariant: no record younger than `min.compaction.lag.ms` is chosen, and none from the last stable offset on.
 
 use crate::partition::{Mark, PartitionMachine};
 
@@ -32,7 +32,7 @@ pub struct Work {
     pub clean_bytes: u64,
     /// Bytes that were never compacted.
     pub dirty_bytes: u64,
-    /// Whether the pass must start to meet `max.compaction.lag.ms`.
+    /// Whether the pass must start to meet `max.compaction.lag.ms`, or the bound on aborted transactions.
     pub overdue: bool,
 }
 
@@ -48,6 +48,29 @@ impl Work {
     }
 }
 
+/// Whether a pass may end at `mark`. The batch before an open transaction stays in place: readers learn from it where
+/// the stable log ends, and it may be aborted, which a moved batch cannot be.
+fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
+    let last_stable = machine.last_stable_offset();
+    mark.next_offset < last_stable || last_stable == machine.next_offset()
+}
+
+/// For a log that remembers `aborted_min` aborted transactions or more: the pass that drops their records, and so lets
+/// the log forget them. It is due whatever it frees.
+pub fn crowded<'a>(
+    aborted_min: usize,
+    machine: &PartitionMachine,
+    marks: impl DoubleEndedIterator<Item = &'a Mark>,
+) -> Option<Work> {
+    if machine.aborted_count() < aborted_min {
+        return None;
+    }
+    let begin = machine.log_start().max(machine.clean().end);
+    let mark = marks.rev().find(|mark| mark.next_offset > begin && is_stable(machine, mark))?;
+    let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(Some(mark)));
+    Some(Work { end: mark.next_offset, clean_bytes, dirty_bytes, overdue: true })
+}
+
 /// For a log that retention would delete up to `expired` if no cursor needed messages there: returns the checkpoint up
 /// to which the log can go once those messages are moved, and a low estimate of their bytes.
 pub fn held_back<'a>(
@@ -56,7 +79,7 @@ pub fn held_back<'a>(
     marks: impl DoubleEndedIterator<Item = &'a Mark>,
 ) -> Option<(Mark, u64)> {
     machine.needed_from().filter(|needed| *needed < expired)?;
-    let mark = marks.rev().find(|mark| mark.next_offset <= expired)?;
+    let mark = marks.rev().find(|mark| mark.next_offset <= expired && is_stable(machine, mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
     let needed = u128::from(machine.needed_in(begin, mark.next_offset));
@@ -70,7 +93,8 @@ pub fn held_back<'a>(
 /// moved, and a low estimate of their bytes. That frees removed records and the commands of cursors.
 pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a Mark>) -> Option<(Mark, u64)> {
     let stream = machine.stream();
-    let mark = marks.last().filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
+    let newest = marks.filter(|mark| is_stable(machine, mark)).last();
+    let mark = newest.filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
 
@@ -93,13 +117,13 @@ impl Rules {
         let oldest = now_ms.saturating_sub(self.lag_ms_min);
         let passed = |mark: &Mark| machine.dated(mark).newest().is_some_and(|newest| newest <= oldest);
         let old = |mark: &&Mark| self.lag_ms_min == 0 || passed(mark);
-        let mut dirty = marks.filter(dirty);
+        let mut dirty = marks.filter(dirty).filter(|mark| is_stable(machine, mark));
         // The records before the first checkpoint are at least as old as it is.
         // Half of the maximum lag is left for the pass.
         let first = dirty.next().filter(old)?;
         // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that
         // batch stays.
-        let waits = first.next_offset < machine.next_offset();
+        let waits = first.next_offset < machine.last_stable_offset();
         let overdue = waits && now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
         let last = dirty.rfind(old).unwrap_or(first);
         let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(Some(last)));
@@ -127,9 +151,12 @@ impl Rules {
 mod tests {
     use super::*;
     use crate::apply::At;
-    use crate::command::Payload;
-    use crate::partition::Out;
-    use crate::record::{sample_batch, sample_facts};
+    use crate::command::{Flags, Payload};
+    use crate::cursor::MessageMeta;
+    use crate::partition::{AbortedTransaction, Out, Relocation, Write};
+    use crate::record::{BatchFacts, CONTROL_BIT, TRANSACTIONAL_BIT, sample_batch, sample_facts};
+    use crate::testing::open_from;
+    use crate::transaction::{Begin, End, Outcome, Step};
 
     const RULES: Rules = Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 0 };
 
@@ -181,6 +208,53 @@ mod tests {
         assert_eq!(RULES.work(0, &machine, marks.iter()).map(|work| work.end), Some(10));
         let last = RULES.work(i64::MAX, &machine, marks[3..].iter()).unwrap();
         assert!(!last.overdue, "the checkpoint may be all that is left: {last:?}");
+    }
+
+    #[test]
+    fn a_pass_ends_before_the_last_stable_batch() {
+        let (machine, marks) = log();
+        let end = |last_stable| RULES.work(0, &open_from(last_stable, &machine), marks.iter()).map(|work| work.end);
+        assert_eq!([3, 4, 6, 7, 9].map(end), [None, Some(3), Some(3), Some(6), Some(6)]);
+    }
+
+    #[test]
+    fn many_aborted_transactions_force_a_pass_over_the_stable_log() {
+        let (machine, marks) = log();
+        let aborted = Write::Aborted(AbortedTransaction { producer_id: 2, first_offset: 0, marker_offset: 1 });
+        let machine = PartitionMachine::restore(machine.rows().into_iter().chain([aborted]));
+        let forced = |aborted_min, machine: &PartitionMachine| {
+            crowded(aborted_min, machine, marks.iter()).map(|work| (work.end, work.overdue))
+        };
+        assert_eq!(forced(2, &machine), None);
+        assert_eq!(forced(1, &machine), Some((9, true)));
+        assert_eq!(forced(1, &open_from(7, &machine)), Some((6, true)));
+        assert_eq!(forced(1, &open_from(2, &machine)), None);
+    }
+
+    #[test]
+    fn a_checkpoint_with_an_open_transaction_needs_no_moved_marker() {
+        let entry = |attributes, step| {
+            let facts =
+                BatchFacts { attributes, producer_id: 1, producer_epoch: 0, base_sequence: 0, ..sample_facts(1, 0) };
+            let meta = MessageMeta { transaction: Some(step), ..MessageMeta::default() };
+            Payload::append_queue(0, Flags::KAFKA, vec![sample_batch(&facts, 0)], &[meta])
+        };
+        let apply = |machine: &mut PartitionMachine, payload: Payload| {
+            machine.apply(At { index: machine.applied().0 + 1, term: 1, leader_ts: 0 }, &payload, &mut Out::default());
+            (machine.last_stable_offset(), machine.aborted_count())
+        };
+        let mut leader = PartitionMachine::new();
+        apply(&mut leader, entry(TRANSACTIONAL_BIT, Step::Begin(Begin { number: 1, shard: 0, digest: 0 })));
+        let mut replica = PartitionMachine::from_checkpoint(leader.checkpoint(0, &mut Out::default()), 4).unwrap();
+
+        let abort = Step::End(End { number: 1, outcome: Outcome::Abort, next_epoch: 0 });
+        let later = [
+            entry(TRANSACTIONAL_BIT | CONTROL_BIT, abort),
+            Payload::append(0, vec![sample_batch(&sample_facts(1, 0), 0)]),
+            Relocation { after: 0, from: 0, to: 2, batches: Vec::new() }.payload(0),
+        ];
+        assert_eq!(replica.last_stable_offset(), 0);
+        assert_eq!(later.map(|payload| apply(&mut replica, payload)), [(2, 1), (3, 1), (3, 0)]);
     }
 
     #[test]
