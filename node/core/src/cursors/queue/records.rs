@@ -1,7 +1,11 @@
 //! Reads single records of a log by their offsets, for queues: neighbours in one go, others one by one.
+//! Markers and aborted records count as missing. Invariant: a record of an open transaction never does, because
+//! callers settle missing offsets for good.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use model::planted::{self, Bug};
+use model::record::BatchKind;
 
 use crate::base::Error;
 use crate::cursors::Cursors;
@@ -11,11 +15,32 @@ use crate::router::LocalPartition;
 /// A scan reads through gaps of up to this many records rather than start again.
 const GAP_MAX: i64 = 64;
 
+/// The batches that a read finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cursors) enum Visible {
+    /// Plain and committed batches below the last stable offset: all that a consumer may get.
+    Committed,
+    /// Plain, committed and open batches below the high watermark.
+    Unaborted,
+    /// Markers and aborted batches too.
+    All,
+}
+
+impl Visible {
+    fn includes(self, kind: BatchKind) -> bool {
+        match kind {
+            BatchKind::Data => true,
+            BatchKind::Open => self != Self::Committed,
+            BatchKind::Aborted | BatchKind::Marker => self == Self::All,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(in crate::cursors) struct Found {
     /// By offset: the base offset of its batch, and the batch as clients get it.
     pub(in crate::cursors) batches: BTreeMap<i64, (i64, Bytes)>,
-    /// Offsets that the log does not have.
+    /// Offsets that the log does not have, or whose batches are not [`Visible`].
     pub(in crate::cursors) missing: Vec<i64>,
     /// Offsets from here on exceeded the byte limit and were not read.
     pub(in crate::cursors) upto: i64,
@@ -26,7 +51,7 @@ pub(in crate::cursors) struct Found {
 pub(in crate::cursors) struct Located<'a> {
     /// Ascending, each with the wanted offsets that it holds.
     pub(in crate::cursors) batches: Vec<(&'a [i64], StoredBatch)>,
-    missing: Vec<i64>,
+    pub(in crate::cursors) missing: Vec<i64>,
     pub(in crate::cursors) upto: i64,
 }
 
@@ -34,29 +59,42 @@ struct Reading<'a> {
     wanted: &'a [i64],
     /// The index of the next offset in `wanted`.
     at: usize,
+    visible: Visible,
+    /// The scan under way says nothing about the offsets from here on.
+    end: i64,
     bytes: usize,
     bytes_max: usize,
     found: Located<'a>,
 }
 
-impl Reading<'_> {
+impl<'a> Reading<'a> {
+    fn new(wanted: &'a [i64], bytes_max: usize, visible: Visible) -> Self {
+        Self { wanted, at: 0, visible, end: 0, bytes: 0, bytes_max, found: Located::default() }
+    }
+
     fn take(&mut self, batch: StoredBatch) -> Step {
         while self.wanted.get(self.at).is_some_and(|offset| *offset < batch.base_offset) {
             self.miss();
         }
-        let Some(next) = self.wanted.get(self.at).copied() else { return Step::Stop };
+        let Some(next) = self.wanted.get(self.at).copied().filter(|next| *next < self.end) else { return Step::Stop };
         if next >= batch.next_offset {
             return if next - batch.next_offset > GAP_MAX { Step::Stop } else { Step::Next };
         }
-        if self.bytes > 0 && self.bytes + batch.bytes.len() > self.bytes_max {
+        let is_visible = self.visible.includes(batch.kind);
+        if is_visible && self.bytes > 0 && self.bytes + batch.bytes.len() > self.bytes_max {
             self.bytes = self.bytes_max;
             return Step::Stop;
         }
-        self.bytes += batch.bytes.len();
+
         let left = &self.wanted[self.at..];
         let held = left.iter().take_while(|offset| **offset < batch.next_offset).count();
         let is_next_far = left.get(held).is_some_and(|next| next - batch.next_offset > GAP_MAX);
-        self.found.batches.push((&left[..held], batch));
+        if is_visible {
+            self.bytes += batch.bytes.len();
+            self.found.batches.push((&left[..held], batch));
+        } else {
+            self.found.missing.extend_from_slice(&left[..held]);
+        }
         self.at += held;
         if self.is_full() || is_next_far { Step::StopAfter } else { Step::Next }
     }
@@ -78,17 +116,28 @@ impl Reading<'_> {
 }
 
 impl Cursors {
-    /// Reads the batches that hold these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    /// Reads the committed batches that hold these ascending offsets: about `bytes_max` bytes, and at least one batch.
     ///
     /// # Errors
-    /// The log cannot be read, possibly only for the moment.
+    /// The log cannot be read, possibly only for the moment; or the read reaches the last stable offset.
     pub(in crate::cursors) async fn records(
         &self,
         local: &LocalPartition,
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Found, Error> {
-        let located = self.stored_batches(local, wanted, bytes_max).await?;
+        self.records_among(Visible::Committed, local, wanted, bytes_max).await
+    }
+
+    /// As [`Self::records`], for a caller that also needs batches which no consumer may get.
+    pub(in crate::cursors) async fn records_among(
+        &self,
+        visible: Visible,
+        local: &LocalPartition,
+        wanted: &[i64],
+        bytes_max: usize,
+    ) -> Result<Found, Error> {
+        let located = self.read_wanted(local, Reading::new(wanted, bytes_max, visible)).await?;
         let mut batches = BTreeMap::new();
         for (offsets, stored) in located.batches {
             let batch = placed(&stored);
@@ -104,7 +153,11 @@ impl Cursors {
         wanted: &'a [i64],
         bytes_max: usize,
     ) -> Result<Located<'a>, Error> {
-        let mut reading = Reading { wanted, at: 0, bytes: 0, bytes_max, found: Located::default() };
+        self.read_wanted(local, Reading::new(wanted, bytes_max, Visible::Committed)).await
+    }
+
+    async fn read_wanted<'a>(&self, local: &LocalPartition, mut reading: Reading<'a>) -> Result<Located<'a>, Error> {
+        let Reading { wanted, bytes_max, visible, .. } = reading;
         while !reading.is_full() {
             let bounds = bounds(local)?;
             let from = wanted[reading.at];
@@ -112,7 +165,9 @@ impl Cursors {
                 reading.miss();
                 continue;
             }
-            if from >= bounds.high_watermark {
+            let stops_early = visible == Visible::Committed && !planted::is(Bug::OpenRecordMissing);
+            reading.end = if stops_early { bounds.last_stable } else { bounds.high_watermark };
+            if from >= reading.end {
                 return Err(Error::OffsetNotAvailable);
             }
             let before = reading.at;
@@ -133,5 +188,34 @@ impl Cursors {
         }
         reading.found.upto = wanted.get(reading.at).copied().unwrap_or(i64::MAX);
         Ok(reading.found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::record::NO_HORIZON;
+
+    use super::*;
+
+    /// Reads offsets 0 to 5 of a log with one record in each batch. Returns those found, and those missing.
+    fn read(visible: Visible, end: i64) -> (Vec<i64>, Vec<i64>) {
+        use BatchKind::{Aborted, Data, Marker, Open};
+        let wanted = [0, 1, 2, 3, 4, 5];
+        let mut reading = Reading { end, ..Reading::new(&wanted, 100, visible) };
+        for (base_offset, kind) in (0..).zip([Aborted, Data, Marker, Open, Data, Marker]) {
+            let (next_offset, bytes) = (base_offset + 1, Bytes::from_static(b"batch"));
+            let batch = StoredBatch { base_offset, next_offset, leader_epoch: 0, bytes, horizon_ms: NO_HORIZON, kind };
+            if !matches!(reading.take(batch), Step::Next) {
+                break;
+            }
+        }
+        (reading.found.batches.iter().map(|(_, batch)| batch.base_offset).collect(), reading.found.missing)
+    }
+
+    #[test]
+    fn markers_and_aborted_records_are_missing_and_open_ones_never() {
+        assert_eq!(read(Visible::Committed, 3), (vec![1], vec![0, 2]));
+        assert_eq!(read(Visible::Unaborted, 6), (vec![1, 3, 4], vec![0, 2, 5]));
+        assert_eq!(read(Visible::All, 6), (vec![0, 1, 2, 3, 4, 5], vec![]));
     }
 }
