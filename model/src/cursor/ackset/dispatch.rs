@@ -60,6 +60,8 @@ pub struct Dispatch {
     unoffered: Option<i64>,
     /// Whether a consumer may hold more than [`CONSUMER_HELD_SHARE`].
     beyond_share: bool,
+    /// Offsets from here on are not delivered, expired or dropped: they may belong to a transaction.
+    end: Option<i64>,
     /// Only with order by key.
     keys: Option<Box<Window>>,
 }
@@ -68,6 +70,16 @@ impl Dispatch {
     /// Records that every message below `offset` has been offered to consumers.
     pub fn offered_below(&mut self, offset: i64) {
         self.unoffered = self.unoffered.max(Some(offset));
+    }
+
+    /// Hides the offsets from `end` on, until the next call.
+    pub fn end_at(&mut self, end: i64) {
+        self.end = Some(end);
+    }
+
+    /// The offset after the last message that may be delivered, expired or dropped.
+    pub fn end(&self, cursor: &AckSet) -> i64 {
+        self.end.unwrap_or(i64::MAX).min(cursor.state().next)
     }
 
     /// Lets consumers hold more than [`CONSUMER_HELD_SHARE`] each, up to [`QUEUE_HELD_MAX`] together.
@@ -145,15 +157,17 @@ impl Dispatch {
     /// The first message of this priority that is ready, not taken and not expired. The next search resumes after it.
     fn next_offset(&mut self, cursor: &AckSet, priority: u8, now: i64) -> Option<i64> {
         let mut from = self.positions.get(&priority).copied().unwrap_or_default();
+        let end = self.end(cursor);
         let found = loop {
-            let Some((first, _)) = cursor.next_ready(priority, from, now) else { break None };
+            let ready = if from < end { cursor.next_ready(priority, from, now) } else { None };
+            let Some((first, _)) = ready.filter(|(first, _)| *first < end) else { break None };
             from = match self.taken.next_run(first) {
-                Some((taken, end)) if taken == first => end,
+                Some((taken, after)) if taken == first => after,
                 _ if self.was_offered(first) && cursor.expires_at(first).is_some_and(|time| time <= now) => first + 1,
                 _ => break Some(first),
             };
         };
-        self.positions.insert(priority, found.map_or(cursor.state().next.max(from), |offset| offset + 1));
+        self.positions.insert(priority, found.map_or(end.max(from), |offset| offset + 1));
         found
     }
 
@@ -241,7 +255,8 @@ impl Dispatch {
 
     /// Up to `count_max` expired messages that are not taken, for `Verdict::Expire`.
     pub fn expired(&self, cursor: &AckSet, now: i64, count_max: usize) -> Ranges {
-        let over = cursor.expired(now, count_max.saturating_add(self.taken_count() as usize));
+        let over = cursor.expiry.reached_below(self.end(cursor), now);
+        let over = over.take(count_max.saturating_add(self.taken_count() as usize));
         // Consumers may hold long runs of expired messages: one look-up serves a run.
         let mut taken = 0..0;
         let is_free = |offset: &i64| {
@@ -250,7 +265,7 @@ impl Dispatch {
             }
             !taken.contains(offset) && self.was_offered(*offset)
         };
-        let free: BTreeSet<i64> = over.into_iter().filter(is_free).take(count_max).collect();
+        let free: BTreeSet<i64> = over.filter(is_free).take(count_max).collect();
         Ranges::of(free.into_iter().map(|offset| (offset, offset + 1)))
     }
 
@@ -291,11 +306,13 @@ impl Dispatch {
 
     /// The ready messages in the order in which an overfull queue drops them: lowest priority first, then oldest first.
     pub fn surplus<'a>(&'a self, cursor: &'a AckSet, now: i64) -> impl Iterator<Item = i64> + 'a {
+        let end = self.end(cursor);
         let runs = cursor.priorities().into_iter().rev().flat_map(move |priority| {
             let first = cursor.next_ready(priority, 0, now);
-            std::iter::successors(first, move |(_, end)| cursor.next_ready(priority, *end, now))
+            let runs = std::iter::successors(first, move |(_, after)| cursor.next_ready(priority, *after, now));
+            runs.take_while(move |(from, _)| *from < end)
         });
-        runs.flat_map(|(from, to)| self.untaken(from, to)).flat_map(|(from, to)| from..to)
+        runs.flat_map(move |(from, to)| self.untaken(from, to.min(end))).flat_map(|(from, to)| from..to)
     }
 
     /// Takes a message that the caller settles by a command, so that it is not ready meanwhile.

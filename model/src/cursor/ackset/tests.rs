@@ -118,7 +118,7 @@ impl Run {
             "ready" => return Some(self.ready(words.number("now", 0))),
             "counts" => format!("{:?}", self.cursor.counts(words.number("now", 0))),
             "times" => format!("due {:?} expiry {:?}", self.cursor.due_at(), self.cursor.next_expiry()),
-            "expired" => format!("{:?}", self.cursor.expired(first(), 10)),
+            "expired" => format!("{:?}", self.cursor.expiry.reached(first(), 10)),
             "of" => format!("{:?}", self.cursor.exception(first())),
             "pinned" => {
                 let pinned: Vec<_> = self.cursor.pinned(0, first()).collect();

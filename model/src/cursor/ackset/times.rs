@@ -117,15 +117,18 @@ impl Times {
 
     /// Up to `count_max` offsets whose time has come at `now`; those of the block with the earliest time first.
     pub fn reached(&self, now: i64, count_max: usize) -> Vec<i64> {
-        self.all_reached(now).take(count_max).collect()
+        self.reached_below(i64::MAX, now).take(count_max).collect()
     }
 
-    fn all_reached(&self, now: i64) -> impl Iterator<Item = i64> + '_ {
+    /// As [`Self::reached`]: all such offsets below `end`.
+    pub(super) fn reached_below(&self, end: i64, now: i64) -> impl Iterator<Item = i64> + '_ {
         let blocks = self.order.iter().take_while(move |(earliest, _)| *earliest <= now);
+        let blocks = blocks.filter(move |(_, key)| *key <= end >> BLOCK_BITS);
         let blocks = blocks.filter_map(|(_, key)| Some((key << BLOCK_BITS, self.blocks.get(key)?)));
         blocks.flat_map(move |(base, block)| {
             let times = block.lows.iter().zip(&block.times);
-            times.filter(move |(_, time)| **time <= now).map(move |(low, _)| base + i64::from(*low))
+            let reached = times.filter(move |(_, time)| **time <= now).map(move |(low, _)| base + i64::from(*low));
+            reached.take_while(move |offset| *offset < end)
         })
     }
 
@@ -154,7 +157,7 @@ impl Times {
 
     /// How many offsets have a time after `now`.
     pub fn count_after(&self, now: i64) -> usize {
-        self.count - self.all_reached(now).count()
+        self.count - self.reached_below(i64::MAX, now).count()
     }
 
     /// Estimated memory use.

@@ -158,11 +158,6 @@ impl AckSet {
         self.expiry.earliest()
     }
 
-    /// Up to `count_max` messages whose own expiry time has passed, including those in flight.
-    pub fn expired(&self, now: i64, count_max: usize) -> Vec<i64> {
-        self.expiry.reached(now, count_max)
-    }
-
     /// Dead messages whose targets are not resolved yet.
     pub fn unresolved(&self) -> impl Iterator<Item = i64> + '_ {
         self.outbox.unresolved()

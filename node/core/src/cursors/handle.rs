@@ -112,6 +112,11 @@ impl Handle {
     pub(super) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
     }
+
+    /// Reads the cursor together with the last stable offset.
+    pub(super) fn stable_cursor<R>(&self, read: impl FnOnce(&AckSet, i64) -> R) -> Option<R> {
+        self.local.raft().partition(|machine| Some(read(machine.cursor(CURSOR)?, machine.last_stable_offset())))?
+    }
 }
 
 /// Proposes one entry, to a sleeping group too, and returns the machine's reply.

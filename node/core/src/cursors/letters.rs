@@ -14,6 +14,7 @@ use model::planted::{self, Bug};
 
 pub(super) use self::of_named::keeps_letters;
 pub(super) use self::of_queue::OfQueue;
+use super::queue::records::Visible;
 use super::{CURSOR, Cursors, Handle, PublishOptions, STRAY};
 use crate::peer::queues::{DeadLetter, Request, Response};
 
@@ -76,7 +77,8 @@ impl Cursors {
         commands: &mut Vec<Command>,
     ) -> Option<()> {
         let offsets = outbox.set(|set| Vec::from_iter(set.unresolved().take(ROUND_MAX))).unwrap_or_default();
-        let found = self.records(&handle.local, &offsets, ROUND_BYTES).await.ok()?;
+        // A message that a full queue refuses is dead at once, also behind an open transaction.
+        let found = self.records_among(Visible::Unaborted, &handle.local, &offsets, ROUND_BYTES).await.ok()?;
         for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
             let targets = match found.batches.get(&offset) {
                 Some((_, batch)) => outbox.targets(batch, offset).await?,
@@ -143,7 +145,7 @@ impl Cursors {
     ) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
         let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
         offsets.sort_unstable();
-        let found = self.records(&handle.local, &offsets, ROUND_BYTES).await.ok()?;
+        let found = self.records_among(Visible::Unaborted, &handle.local, &offsets, ROUND_BYTES).await.ok()?;
 
         let source = CursorId { group: handle.local.group(), queue: outbox.number() };
         let mut letters = Vec::new();

@@ -104,7 +104,13 @@ impl Cursors {
                 bare(handle.of_queue.ask(|responder| Command::Settle { from, settled, responder }))
             }
             Request::Get { attachment, consumer } => {
-                let response = handle.of_queue.ask(|responder| Command::Get { from, attachment, consumer, responder });
+                let response = handle.of_queue.ask(|responder| Command::Get {
+                    from,
+                    attachment,
+                    consumer,
+                    awaited: None,
+                    responder,
+                });
                 Box::pin(async move { cursors.with_record(&handle, confirmed(&handle, response.await).await).await })
             }
             Request::Purge => bare(handle.of_queue.ask(Command::Purge)),

@@ -179,7 +179,7 @@ pub struct QueueCounts {
     pub ready: u64,
     /// Delivered and not yet acknowledged.
     pub unacked: u64,
-    /// Waiting for a delay to pass.
+    /// Waiting for a delay to pass, or for a Kafka transaction to end.
     pub delayed: u64,
     /// Dead and not yet moved to a dead-letter queue.
     pub dead_pending: u64,

@@ -18,7 +18,8 @@ impl Dispatch {
 
     /// Whether no message can be delivered until further keys are read.
     pub fn needs_keys(&mut self, cursor: &AckSet, now: i64) -> bool {
-        self.next_free(cursor, now).is_none() && self.keys().is_some_and(|keys| keys.can_read(cursor.state().next))
+        let end = self.end(cursor);
+        self.next_free(cursor, now).is_none() && self.keys().is_some_and(|keys| keys.can_read(end))
     }
 
     pub(super) fn next_free(&mut self, cursor: &AckSet, now: i64) -> Option<i64> {

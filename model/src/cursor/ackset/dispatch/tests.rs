@@ -44,6 +44,35 @@ fn commit(dispatch: &mut Dispatch, cursor: &mut AckSet, now: i64, offset: i64, v
 const AGAIN: Verdict = Verdict::Release { counted: true, delay_ms: None };
 
 #[test]
+fn offsets_from_the_end_on_are_not_delivered_expired_or_dropped_until_it_moves() {
+    let expiring = |offset| Fact { offset, expires_at: Some(5), ..Fact::default() };
+    let high = Fact { offset: 3, priority: Some(5), ..Fact::default() };
+    let cursor = published(5, &[expiring(1), high, expiring(4)]);
+    let mut dispatch = consumers(&[(ONE, 9)]);
+
+    dispatch.end_at(2);
+    assert_eq!(dispatch.surplus(&cursor, 0).collect::<Vec<_>>(), [0, 1]);
+    assert_eq!(dispatch.expired(&cursor, 10, 9), one(1));
+    assert_eq!(deliver(&mut dispatch, &cursor, 10), [(1, 0)]);
+    assert_eq!(dispatch.deliver_to(TWO, &cursor, 10, 100), None);
+
+    dispatch.end_at(5);
+    assert_eq!(dispatch.expired(&cursor, 10, 9), Ranges::of([(1, 2), (4, 5)]));
+    assert_eq!(deliver(&mut dispatch, &cursor, 10), [(1, 3), (1, 2)]);
+}
+
+#[test]
+fn no_key_is_needed_from_the_end_on() {
+    let cursor = published(3, &[]);
+    let mut dispatch = Dispatch::default();
+    dispatch.order_by_key();
+    for (end, needs_keys) in [(0, false), (1, true)] {
+        dispatch.end_at(end);
+        assert_eq!(dispatch.needs_keys(&cursor, 0), needs_keys);
+    }
+}
+
+#[test]
 fn the_surplus_is_the_oldest_unheld_messages_of_the_lowest_priority() {
     let high = Fact { offset: 1, priority: Some(5), ..Fact::default() };
     let late = Fact { offset: 2, not_before: Some(1_000), ..Fact::default() };

@@ -55,6 +55,8 @@ pub(in crate::cursors) enum Command {
         from: NodeId,
         attachment: Attachment,
         consumer: u64,
+        /// The last stable offset when the get first found nothing. It waits for no later transaction.
+        awaited: Option<i64>,
         responder: ReplySender,
     },
     /// These records are not in the log any more.

@@ -4,6 +4,7 @@
 //! deliveries by credit. Only the replicated cursor decides the state of a message.
 mod ahead;
 pub(in crate::cursors) mod append;
+mod checked;
 mod commands;
 mod cursor_config;
 mod deliver;
@@ -39,6 +40,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use self::ahead::LookAhead;
+use self::checked::Checked;
 use self::deliveries::Deliveries;
 use self::discovery::ConsumerDiscovery;
 use self::length::Counting;
@@ -93,6 +95,9 @@ struct Background {
     recent: Option<BoxFuture<'static, Recent>>,
     /// Only while a queue with order by key delivers.
     ahead: Option<LookAhead>,
+    checked: Checked,
+    /// A get that waits for keys or for a check. Later commands wait behind it, since one of them may end its consumer.
+    get: Option<Command>,
 }
 
 impl Leader {
@@ -138,9 +143,11 @@ impl Leader {
                 round = letters::ended(&mut self.background.letters) => self.letters_sent(round),
                 recent = recent::was_read(&mut self.background.recent) => self.handle.of_queue.remember(recent),
                 () = Sizes::measured(&mut self.counting.sizes) => {}
-                read = ahead::was_read(&mut self.background.ahead) => if let Some(get) = self.learn_keys(read) {
-                    self.take_batch(get, &mut commands);
-                },
+                read = ahead::was_read(&mut self.background.ahead) => {
+                    self.learn_keys(read);
+                    self.resume_get(&mut commands);
+                }
+                () = self.background.checked.progressed() => self.resume_get(&mut commands),
                 Some(()) = self.discovery.answered() => {}
                 Ok(()) = rules.changed() => self.deliveries.follow(&self.handle.rules()),
                 command = commands.recv(), if takes_commands => match command {
@@ -289,7 +296,7 @@ impl Leader {
             return;
         }
 
-        let end = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
+        let end = self.handle.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         let keep = if self.pending.purges() { self.deliveries.dispatch().taken() } else { Ranges::default() };
         let pending = std::mem::take(&mut self.pending);
         let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.cursors.clock().now(), end, keep);
@@ -311,6 +318,7 @@ impl Leader {
                 }
                 if let Some(to) = rewind {
                     self.deliveries.dispatch().rewind(to);
+                    self.background.checked.rewind(to);
                     self.counting.sizes = None;
                 }
             }

@@ -113,10 +113,10 @@ impl Handle {
     pub(in crate::cursors) fn stats(&self, now: Now) -> Option<QueueStats> {
         let shown = *self.of_queue.shown();
         let (counts, dead) = if self.queue.is_stream() {
-            let ready = self.local.raft().partition(|machine| machine.stream().view(machine.extent()).length)?;
+            let ready = self.local.raft().partition(|machine| machine.stream().view(machine.stable_extent()).length)?;
             (QueueCounts { ready, ..QueueCounts::default() }, Default::default())
         } else {
-            self.cursor(|cursor| (shown.counts(cursor, now), cursor.state().dead))?
+            self.stable_cursor(|cursor, last_stable| (shown.counts(cursor, last_stable, now), cursor.state().dead))?
         };
         let [rejected, expired, delivery_limit, maxlen] = dead;
         const { assert!(matches!(Reason::ALL, [Reason::Rejected, Reason::Expired, Reason::Failed, Reason::Overflow])) }

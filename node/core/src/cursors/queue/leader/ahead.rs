@@ -7,7 +7,7 @@ use model::cursor::ackset::keys::Read;
 use model::limits::{KEY_READ_MAX, KEY_WINDOW_MIN};
 use tokio::time::sleep;
 
-use super::{AGAIN, Command, Leader, Now};
+use super::{AGAIN, Leader, Now};
 use crate::cursors::keys::Share;
 
 /// How often a window that the node's budget keeps small looks at the budget again.
@@ -18,8 +18,6 @@ pub(super) struct LookAhead {
     budget: Budget,
     /// Gives `None` if the log cannot be read.
     reading: Option<BoxFuture<'static, Option<Read>>>,
-    /// A get that waits for the read. Later commands wait behind it, since one of them may end its consumer.
-    get: Option<Command>,
 }
 
 /// What a window has heard of the node's budget. Other windows return their shares without telling it.
@@ -56,14 +54,13 @@ impl Leader {
             share: self.cursors.key_share(&self.handle, None),
             budget: Budget::default(),
             reading: None,
-            get: None,
         };
         let ahead = self.background.ahead.get_or_insert_with(share);
         let dispatch = self.deliveries.dispatch();
         let wanted = self.handle.cursor(|cursor| {
             ahead.share.exempt(dispatch.keys()?, cursor.due_count());
             let needs_keys = dispatch.needs_keys(cursor, now.wall);
-            let end = cursor.state().next;
+            let end = dispatch.end(cursor);
             let keys = dispatch.keys()?;
             ahead.share.show(keys, end);
             needs_keys.then(|| keys.wanted(end, |from| cursor.pinned(from, end)))
@@ -90,32 +87,24 @@ impl Leader {
         waits
     }
 
-    /// Keeps a get until the read that [`Self::look_ahead`] has promised is over.
-    pub(super) fn get_later(&mut self, get: Command) {
-        if let Some(ahead) = &mut self.background.ahead {
-            ahead.get = Some(get);
-        }
-    }
-
     pub(super) fn awaits_budget(&self) -> bool {
         self.background.ahead.as_ref().is_some_and(|ahead| ahead.budget.is_awaited)
     }
 
-    pub(super) fn has_waiting_get(&self) -> bool {
-        self.background.ahead.as_ref().is_some_and(|ahead| ahead.get.is_some())
+    /// A failed read drops the waiting get, whose gateway asks again.
+    pub(super) fn learn_keys(&mut self, read: Option<Read>) {
+        if let Some(ahead) = &mut self.background.ahead {
+            ahead.reading = None;
+        }
+        match self.deliveries.dispatch().keys().zip(read) {
+            Some((keys, read)) => keys.learn(read),
+            None => self.background.get = None,
+        }
     }
 
-    /// Returns the get that has waited for these keys. After a failed read its gateway asks again.
-    pub(super) fn learn_keys(&mut self, read: Option<Read>) -> Option<Command> {
-        let ahead = self.background.ahead.as_mut()?;
-        ahead.reading = None;
-        let get = ahead.get.take();
-        self.deliveries.dispatch().keys()?.learn(read?);
-        get
-    }
-
-    /// Starts again with an empty window, and returns the old one's memory to the node.
+    /// Starts again with an empty window, and returns the old one's memory to the node. Drops the waiting get.
     pub(super) fn forget_keys(&mut self) {
+        self.background.get = None;
         if self.background.ahead.take().is_some() {
             self.deliveries.dispatch().order_by_key();
         }

@@ -26,6 +26,17 @@ impl Leader {
         }
     }
 
+    pub(super) fn has_waiting_get(&self) -> bool {
+        self.background.get.is_some()
+    }
+
+    /// Handles the waiting get again, after a read that may have found a message for it.
+    pub(super) fn resume_get(&mut self, commands: &mut mpsc::Receiver<Command>) {
+        if let Some(get) = self.background.get.take() {
+            self.take_batch(get, commands);
+        }
+    }
+
     fn take(&mut self, command: Command) {
         if !self.leads || !self.is_open() {
             return command.refuse();
@@ -41,6 +52,9 @@ impl Leader {
         }
         // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
         if matches!(command, Command::Get { .. } | Command::Purge(_)) {
+            if self.holds_back() {
+                return command.refuse();
+            }
             self.keep_rules(now, false);
         }
 
@@ -51,17 +65,21 @@ impl Leader {
                 self.answer_consumers(responder, response);
             }
             Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
-            Command::Get { responder, .. } | Command::Purge(responder) if self.holds_back() => {
-                drop(responder.send(Response::NotHere))
-            }
-            Command::Get { .. } if self.look_ahead(now) => self.get_later(command),
-            Command::Get { from, attachment, consumer, responder } => {
+            Command::Get { .. } if self.look_ahead(now) => self.background.get = Some(command),
+            Command::Get { from, attachment, consumer, awaited, responder } => {
                 let deliveries = &mut self.deliveries;
-                let got = handle.cursor(|cursor| {
+                let got = handle.stable_cursor(|cursor, last_stable| {
                     let got = deliveries.get(cursor, from, attachment, consumer, now, deadline)?;
-                    Some(got.map(|outgoing| (push::item(&outgoing, 0), deliveries.ready(cursor, now.wall))))
+                    let ready = || deliveries.ready_below(cursor, last_stable, now.wall);
+                    Some((got.map(|outgoing| (push::item(&outgoing, 0), ready())), awaited.unwrap_or(last_stable)))
                 });
-                let _gone = responder.send(got.flatten().map_or(Response::NotHere, Response::Got));
+                match got.flatten() {
+                    Some((None, end)) if self.background.checked.is_short_of(end) => {
+                        let awaited = Some(end);
+                        self.background.get = Some(Command::Get { from, attachment, consumer, awaited, responder });
+                    }
+                    got => drop(responder.send(got.map_or(Response::NotHere, |(got, _)| Response::Got(got)))),
+                }
             }
             Command::ReadTail => self.read_tail(),
             Command::Missing(offsets) => {
@@ -73,13 +91,18 @@ impl Leader {
             Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
             Command::Length(responder) => self.ask(Question::Length(responder)),
             Command::Peek { from, count, responder } => {
-                let peeked = handle.cursor(|cursor| self.deliveries.peek(cursor, from, count, now));
+                let peeked = handle.stable_cursor(|cursor, end| self.deliveries.peek(cursor, from..end, count, now));
                 let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
             }
             Command::View { from, count, responder } => {
-                handle.cursor(|cursor| drop(responder.send(self.deliveries.view(cursor, from, count, now))));
+                handle.stable_cursor(|cursor, end| {
+                    drop(responder.send(self.deliveries.view(cursor, from..end, count, now)))
+                });
             }
-            Command::Seek { to, responder } => self.pending.change(Change::Seek(to), responder),
+            Command::Seek { to, responder } => {
+                let to = handle.stable_cursor(|_, last_stable| to.min(last_stable)).unwrap_or(to);
+                self.pending.change(Change::Seek(to), responder);
+            }
         }
     }
 

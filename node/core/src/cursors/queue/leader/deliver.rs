@@ -6,7 +6,7 @@ use model::cursor::ackset::{AckSet, Verdict};
 use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
 use tokio::time::Instant;
 
-use super::{Leader, Now, TURN_MAX, pending};
+use super::{CURSOR, Leader, Now, TURN_MAX, pending};
 
 /// Between two warnings about one queue.
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
@@ -24,7 +24,10 @@ impl Leader {
 
         let handle = self.handle.clone();
         let deadline = self.deadline(now);
-        let is_offered = handle.cursor(|cursor| {
+        let is_offered = handle.local.raft().partition(|machine| {
+            let Some(cursor) = machine.cursor(CURSOR) else { return false };
+            self.check_offsets(machine, cursor);
+
             // An acknowledgement or a cancel that was sent before a publish counts for that message, even if the
             // commit overtakes this loop. No message is applied while the cursor is locked, so the check misses none.
             let end = cursor.state().next;

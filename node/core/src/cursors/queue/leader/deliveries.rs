@@ -180,6 +180,12 @@ impl Deliveries {
         cursor.counts(now_ms).ready - taken_ready
     }
 
+    /// As [`Self::ready`], without the offsets from `end` on.
+    pub(super) fn ready_below(&self, cursor: &AckSet, end: i64, now_ms: i64) -> u64 {
+        let later = self.dispatch.untaken(end, cursor.state().next);
+        self.ready(cursor, now_ms) - later.map(|(from, to)| cursor.ready_in(from, to, now_ms)).sum::<u64>()
+    }
+
     /// The statistics of deliveries. `timeout_ms` is the consumer timeout, which turns a deadline into a start time.
     pub(super) fn shown(&self, timeout_ms: i64) -> Shown {
         let active = self.line.active.and_then(|id| self.consumers.get(&id));

@@ -1,5 +1,6 @@
 //! The length of a queue and its limit: drops the surplus, and answers the questions that depend on the length.
 //! Invariant: a length that decides over a message counts only what no consumer takes and what has not expired.
+//! Open transactions count towards refusing a message, and never towards dropping one: they may yet abort.
 use model::controller::topology::Overflow;
 use model::cursor::ackset::{AckSet, Reason, Verdict};
 use tokio::sync::oneshot;
@@ -39,17 +40,19 @@ impl Leader {
         });
     }
 
-    fn length(&mut self, cursor: &AckSet, now: Now) -> Length {
+    /// The length of the queue below the offset `end`.
+    fn length(&mut self, cursor: &AckSet, end: i64, now: Now) -> Length {
         let sizes = self.counting.sizes.as_ref();
-        let bytes = sizes.map_or(0, |sizes| sizes.ready(cursor, self.deliveries.dispatch(), now.wall));
-        Length { messages: self.deliveries.ready(cursor, now.wall), bytes }
+        let bytes = sizes.map_or(0, |sizes| sizes.ready(cursor, self.deliveries.dispatch(), end, now.wall));
+        Length { messages: self.deliveries.ready_below(cursor, end, now.wall), bytes }
     }
 
     /// Rejects the oldest ready messages of a queue that is too long and makes room that way.
     pub(super) fn drop_surplus(&mut self, cursor: &AckSet, now: Now) {
         let rules = self.handle.rules();
         let Some(max) = Length::max_of(&rules).filter(|_| rules.overflow == Overflow::DropHead) else { return };
-        let mut length = self.length(cursor, now);
+        let end = self.deliveries.dispatch().end(cursor);
+        let mut length = self.length(cursor, end, now);
         if !length.exceeds(max) {
             return;
         }
@@ -79,18 +82,19 @@ impl Leader {
     pub(super) fn answer_questions(&mut self, now: Now, is_offered: bool) {
         let handle = self.handle.clone();
         for (end, question) in std::mem::take(&mut self.counting.questions) {
-            let is_measured = !self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
+            let awaits_sizes = self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
+            let is_measured = !awaits_sizes && !self.background.checked.is_about_to_reach(end);
             match question {
                 Question::Count(responder) if is_measured && !self.discovery.awaits_living(&self.cursors.router) => {
-                    let counts = handle.cursor(|cursor| {
-                        let ready = self.deliveries.ready(cursor, now.wall);
-                        let counts = handle.of_queue.shown().counts(cursor, now);
+                    let counts = handle.stable_cursor(|cursor, last_stable| {
+                        let ready = self.deliveries.ready_below(cursor, last_stable, now.wall);
+                        let counts = handle.of_queue.shown().counts(cursor, last_stable, now);
                         QueueCounts { ready, dead_pending: counts.dead_pending + self.coming_letters(), ..counts }
                     });
                     let _gone = responder.send(Response::Counted(counts.unwrap_or_default()));
                 }
                 Question::Length(responder) if is_measured && is_offered => {
-                    let length = handle.cursor(|cursor| self.length(cursor, now)).unwrap_or_default();
+                    let length = handle.cursor(|cursor| self.length(cursor, i64::MAX, now)).unwrap_or_default();
                     let _gone = responder.send(length);
                 }
                 question => self.counting.questions.push((end, question)),

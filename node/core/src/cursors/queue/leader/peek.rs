@@ -1,5 +1,7 @@
 //! Lists a queue's messages with their states, without delivering them.
 
+use std::ops::Range;
+
 use model::cursor::ackset::{AckSet, State};
 
 use super::Now;
@@ -15,15 +17,16 @@ const SETTLED_STRETCHES: i64 = 16;
 const SAMPLES: u64 = 64;
 
 impl Deliveries {
-    /// Up to `count` messages from `from` on, in the order of the log.
-    pub(super) fn peek(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> Vec<Peeked> {
-        let there = cursor.pinned(from, cursor.state().next).flat_map(|(from, to)| from..to);
+    /// Up to `count` messages of these offsets, in the order of the log.
+    pub(super) fn peek(&self, cursor: &AckSet, offsets: Range<i64>, count: usize, now: Now) -> Vec<Peeked> {
+        let there = cursor.pinned(offsets.start, offsets.end).flat_map(|(from, to)| from..to);
         there.take(count).map(|offset| self.peeked(cursor, offset, now)).collect()
     }
 
-    /// Like `peek`, with the holders and the strip; without records.
-    pub(super) fn view(&self, cursor: &AckSet, from: i64, count: usize, now: Now) -> QueueCursorView {
-        let State { start, floor, next, .. } = *cursor.state();
+    /// Like `peek`, with the holders and a strip that ends with `offsets`; without records.
+    pub(super) fn view(&self, cursor: &AckSet, offsets: Range<i64>, count: usize, now: Now) -> QueueCursorView {
+        let State { start, floor, .. } = *cursor.state();
+        let next = offsets.end;
         let length = ((next - floor + STRETCHES - 1) / STRETCHES).max(1);
 
         let mut strip = Vec::new();
@@ -40,7 +43,7 @@ impl Deliveries {
         QueueCursorView {
             start,
             strip,
-            messages: self.peek(cursor, from.min(next), count, now).into_iter().map(message).collect(),
+            messages: self.peek(cursor, offsets, count, now).into_iter().map(message).collect(),
             held: self.held(),
         }
     }

@@ -96,6 +96,11 @@ impl PendingCommit {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
 
+    /// The lowest offset that a seek moves to.
+    pub(super) fn seeks_to(&self) -> Option<i64> {
+        self.changes.iter().filter_map(|(change, _)| if let Change::Seek(to) = change { Some(*to) } else { None }).min()
+    }
+
     /// Opens the cursor with `config`, replacing a pending open.
     pub(super) fn open(&mut self, config: Config) {
         self.commands.retain(|command| !matches!(command, CursorCommand::Open { .. }));
@@ -295,7 +300,10 @@ fn postponed(verdict: Verdict, offsets: &BTreeSet<i64>, cursor: &AckSet, by_ms: 
     Some(Verdict::Release { counted, delay_ms: Some(delay_ms.saturating_add(by_ms)) })
 }
 
-async fn commit(raft: raft::Group, payload: Payload) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
+pub(super) async fn commit(
+    raft: raft::Group,
+    payload: Payload,
+) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
     match handle::commit(&raft, payload).await? {
         MachineReply::Cursors(replies) => Ok(replies),
         reply => Err(NotCommitted::DeadEntry(reply)),
@@ -316,6 +324,10 @@ pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
 impl InFlight {
     pub(super) fn deaths(&self) -> usize {
         self.pending.deaths()
+    }
+
+    pub(super) fn seeks_to(&self) -> Option<i64> {
+        self.pending.seeks_to()
     }
 
     /// Whether any settlement has a matching verdict.

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::cursors::Cursors;
 use crate::cursors::queue::gateway::LEADER_TIMEOUT;
+use crate::cursors::queue::records::Visible;
 use crate::router::LocalPartition;
 
 /// Records that are read in all, and in one read.
@@ -99,7 +100,8 @@ impl Recent {
             let mut newest = i64::MIN;
             while next < end {
                 let offsets: Vec<i64> = (next..end).collect();
-                let Ok(found) = cursors.records(&local, &offsets, READ_BYTES).await else {
+                // A message may lie behind an open transaction, and a marker is no deleted record.
+                let Ok(found) = cursors.records_among(Visible::All, &local, &offsets, READ_BYTES).await else {
                     return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
                 };
                 if let Some(deleted) = found.missing.last() {

@@ -34,6 +34,7 @@ impl Leader {
             self.pending.dismiss();
             self.counting.questions.clear();
             self.forget_keys();
+            self.background.checked.rewind(0);
         } else if !self.is_open()
             && self.background.recent.is_none()
             && self.in_flight.is_none()
@@ -52,8 +53,9 @@ impl Leader {
 
     fn take_over(&mut self) {
         let rules = self.handle.rules();
-        let old_below = self.handle.local.raft().partition(|machine| machine.high_watermark()).unwrap_or(0);
+        let old_below = self.handle.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         self.deliveries = Deliveries::new(old_below, &rules);
+        self.deliveries.dispatch().end_at(0);
         if self.handle.queue.spec.ordered_by().is_some() {
             self.deliveries.dispatch().order_by_key();
         }

@@ -52,13 +52,14 @@ pub(in crate::cursors) struct Shown {
 }
 
 impl Shown {
-    /// Messages in the queue by state.
-    pub(in crate::cursors) fn counts(&self, cursor: &AckSet, now: Now) -> QueueCounts {
+    /// Messages in the queue by state. Those that wait for the end of a transaction count as delayed.
+    pub(in crate::cursors) fn counts(&self, cursor: &AckSet, last_stable: i64, now: Now) -> QueueCounts {
         let counts = cursor.counts(now.wall);
+        let unstable = cursor.ready_in(last_stable, cursor.state().next, now.wall);
         QueueCounts {
-            ready: counts.ready.saturating_sub(self.taken),
+            ready: counts.ready.saturating_sub(self.taken + unstable),
             unacked: self.unacked,
-            delayed: counts.delayed,
+            delayed: counts.delayed + unstable,
             dead_pending: counts.dead_pending,
             consumers: self.consumers,
             oldest_unacked_ms: self.oldest_since.map(|since| u64::try_from(now.steady - since).unwrap_or(0)),

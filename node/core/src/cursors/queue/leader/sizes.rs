@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::{AGAIN, Handle, TURN_MAX};
 use crate::base::message::body_sizes;
 use crate::cursors::Cursors;
+use crate::cursors::queue::records::Visible;
 
 /// Bytes of one read, unless one batch has more.
 const READ_BYTES: usize = 4 << 20;
@@ -101,19 +102,19 @@ impl Sizes {
         self.below(offset + 1) - self.below(offset)
     }
 
-    /// The bytes of the messages that are ready and not taken.
-    pub(super) fn ready(&self, cursor: &AckSet, dispatch: &Dispatch, now_ms: i64) -> u64 {
-        let untaken = cursor.pinned(0, self.upto).flat_map(|(from, to)| dispatch.untaken(from, to));
+    /// The bytes of the messages below `end` that are ready and not taken.
+    pub(super) fn ready(&self, cursor: &AckSet, dispatch: &Dispatch, end: i64, now_ms: i64) -> u64 {
+        let untaken = cursor.pinned(0, self.upto.min(end)).flat_map(|(from, to)| dispatch.untaken(from, to));
         let unsettled: u64 = untaken.map(|(from, to)| self.below(to) - self.below(from)).sum();
 
-        let withheld = cursor.withheld(now_ms).filter(|offset| !dispatch.is_taken(*offset));
+        let withheld = cursor.withheld(now_ms).filter(|offset| *offset < end && !dispatch.is_taken(*offset));
         unsettled - withheld.map(|offset| self.of(offset)).sum::<u64>()
     }
 }
 
 /// Measures the first of these ascending offsets, and as many more as one read holds.
 async fn read(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> Measured {
-    let Ok(found) = cursors.records(&handle.local, &offsets, READ_BYTES).await else {
+    let Ok(found) = cursors.records_among(Visible::Unaborted, &handle.local, &offsets, READ_BYTES).await else {
         sleep(AGAIN).await;
         return Measured { bodies: Vec::new(), upto: offsets[0] };
     };
@@ -151,8 +152,9 @@ mod tests {
 
         for remembered in [COUNT as usize, 4] {
             assert_eq!(sizes.sums.len(), remembered);
-            assert_eq!(sizes.ready(&cursor, &dispatch, 0), 1 + 9_998, "the last message is not measured");
-            assert_eq!(sizes.ready(&cursor, &dispatch, 50), 1 + 9_998 + 10_000);
+            assert_eq!(sizes.ready(&cursor, &dispatch, i64::MAX, 0), 1 + 9_998, "the last message is not measured");
+            assert_eq!(sizes.ready(&cursor, &dispatch, i64::MAX, 50), 1 + 9_998 + 10_000);
+            assert_eq!(sizes.ready(&cursor, &dispatch, 1, 0), 1, "a transaction hides the others");
             sizes.forget_settled(&cursor);
         }
     }

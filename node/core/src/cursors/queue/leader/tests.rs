@@ -14,13 +14,13 @@ const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);
 const AGAIN: Verdict = Verdict::Release { counted: true, delay_ms: None };
 
-fn published(next: i64) -> AckSet {
+pub(super) fn published(next: i64) -> AckSet {
     let mut cursor = AckSet::default();
     apply(&mut cursor, Command::Publish { next, facts: Vec::new() });
     cursor
 }
 
-fn apply(cursor: &mut AckSet, command: Command) {
+pub(super) fn apply(cursor: &mut AckSet, command: Command) {
     cursor.apply(At { index: 1, term: 1, leader_ts: 0 }, command, &mut Vec::new()).unwrap();
 }
 
@@ -518,4 +518,19 @@ fn a_settlement_that_is_applied_and_not_yet_reported_hides_no_other_message() {
         apply(&mut cursor, Command::Settle(vec![Settlement { verdict, ranges }]));
         assert_eq!(deliveries.ready(&cursor, 0), 1);
     }
+}
+
+#[test]
+fn messages_behind_an_open_transaction_count_as_delayed_and_are_not_shown() {
+    let cursor = published(5);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    deliveries.dispatch().end_at(2);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, false)]);
+
+    let counts = deliveries.shown(0).counts(&cursor, 2, Now::default());
+    assert_eq!((counts.ready, counts.unacked, counts.delayed), (1, 1, 3));
+    assert_eq!([2, i64::MAX].map(|end| deliveries.ready_below(&cursor, end, 0)), [1, 4]);
+    let view = deliveries.view(&cursor, 0..2, 9, Now::default());
+    assert_eq!((view.messages.len(), view.strip.last().map(|stretch| stretch.end)), (2, Some(2)));
 }

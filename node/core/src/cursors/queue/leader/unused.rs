@@ -57,10 +57,12 @@ impl Leader {
         Some(if self.deliveries.has_strays() { unused.max(self.timers.led + STRAY) } else { unused })
     }
 
-    /// Whether dead letters have yet to leave, counting messages whose death is not committed.
+    /// Whether dead letters have yet to leave, counting messages whose death is not committed, and those that a
+    /// transaction keeps from expiring.
     fn has_dead_letters(&self) -> bool {
         let settles = !self.pending.is_empty() || self.in_flight.is_some() || !self.deferred.is_empty();
         let has_letters = self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true);
-        has_letters || (settles && self.handle.rules().dead_letter_exchange.is_some())
+        let may_die = settles || self.handle.cursor(|cursor| self.background.checked.hides_some(cursor)) == Some(true);
+        has_letters || (may_die && self.handle.rules().dead_letter_exchange.is_some())
     }
 }
