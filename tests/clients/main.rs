@@ -8,6 +8,7 @@ mod nats;
 mod order;
 mod redis;
 mod streams;
+mod transaction_queues;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

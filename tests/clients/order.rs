@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{runner, turn};
 
-fn python(cluster: &Cluster, program: &str) -> Command {
+pub fn python(cluster: &Cluster, program: &str) -> Command {
     let mut command = runner(cluster, &["--python"]);
     command.arg(repository().join("tests/clients/python").join(program));
     command
