@@ -1,17 +1,20 @@
 //! The one table of what an operation does to a kind of log. It has the operations whose result depends on the kind.
-//! Every door reads every kind and appends to it, Kafka's verbs and an operator's deletion reach every kind, and
-//! whatever needs the cursor of a queue finds none in a stream. The exception is the log of Redis' strings, which no
-//! client can name.
+//! Every door reads every kind and appends to it, Kafka's verbs but transactions and an operator's deletion reach every
+//! kind, and whatever needs the cursor of a queue finds none in a stream. The exception is the log of Redis' strings,
+//! which no client can name.
 
 use std::fmt;
 
 use super::{AppliesTo, LogKind, Policy, Queue};
-use crate::controller::Image;
+use crate::controller::{Image, Topic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogOperation {
     /// A stream gives ids by the leader's time, and its own limits replace the default retention of its topic.
     GovernTopic,
+    /// AddPartitionsToTxn, and Produce with a transactional batch. A stream that governs its topic gives ids and keeps
+    /// its limits at the append, so an aborted record would evict a confirmed one.
+    KafkaTransaction,
     /// XTRIM, XDEL, and XADD with MAXLEN or MINID.
     RedisTrim,
     /// XSETID, and XADD with a chosen id.
@@ -43,6 +46,8 @@ enum Rule {
     No,
     /// Not if the stream has taken over an older topic, whose records are meant for other consumers too.
     OwnTopic,
+    /// Only if it has.
+    Shared,
     /// Not if a NATS client has sealed the stream.
     Unsealed,
 }
@@ -56,6 +61,7 @@ impl LogKind {
         let [topic, queue, rabbit, redis, jetstream, bucket, strings] = match operation {
             //                     topic queue RabbitMQ  Redis JetStream bucket  strings
             GovernTopic        => [No,   No,   OwnTopic, Yes,  Yes,      Yes,    Yes],
+            KafkaTransaction   => [Yes,  Yes,  Shared,   No,   No,       No,     No ],
             RedisTrim          => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
             RedisSetId         => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
             RedisDelete        => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
@@ -96,6 +102,8 @@ impl fmt::Display for KindRefusal {
         } else if *operation == LogOperation::AmqpConsumeAsQueue {
             "is no queue, so a worker would skip its backlog and lose what it requeues: consume with x-stream-offset, \
              or give the queue another name"
+        } else if *operation == LogOperation::KafkaTransaction {
+            "has a topic of its own, which takes no transactions: write to a plain topic, which every protocol can read"
         } else if *operation == LogOperation::RedisExpire {
             "cannot expire as a whole: only a stream that a Redis client has made can"
         } else if kind.rule(*operation) == Rule::Unsealed {
@@ -118,6 +126,7 @@ impl Image {
             Rule::Yes => true,
             Rule::No => false,
             Rule::OwnTopic => queue.made_topic,
+            Rule::Shared => !queue.made_topic,
             Rule::Unsealed => self.subject_stream(queue).is_none_or(|stream| !stream.limits.is_sealed),
         }
     }
@@ -131,6 +140,15 @@ impl Image {
             return Ok(());
         }
         Err(KindRefusal { kind: queue.kind(), name: queue.name.clone(), operation })
+    }
+
+    /// Whether a transaction may write to a topic. The answer holds for the topic's life: a stream gets a topic of its
+    /// own only by making it, and takes it along when it is deleted.
+    ///
+    /// # Errors
+    /// The topic is a stream's own.
+    pub fn check_transactional(&self, topic: &Topic) -> Result<(), KindRefusal> {
+        self.queue_of_topic(topic.id).map_or(Ok(()), |log| self.check_kind(log, LogOperation::KafkaTransaction))
     }
 }
 
@@ -210,6 +228,20 @@ mod tests {
         }
         assert!(image.allows(&own, GovernTopic) && !image.allows(&taken_over, GovernTopic));
         assert!(image.allows(&taken_over, AmqpDelete));
+    }
+
+    #[test]
+    fn a_log_takes_transactions_unless_a_stream_governs_its_topic() {
+        let image = Image::default();
+        let taken_over = Queue { made_topic: false, ..log("events", Some(Origin::Amqp)) };
+        for shared in [taken_over, log("jobs", None), log("orders", Some(Origin::Partition))] {
+            assert!(image.allows(&shared, KafkaTransaction) && !image.allows(&shared, GovernTopic));
+        }
+        for origin in [Origin::Amqp, Origin::Redis, Origin::Nats, Origin::RedisStrings] {
+            for name in ["events", "KV_limits"] {
+                assert!(refusal(&image, &log(name, Some(origin)), KafkaTransaction).contains("write to a plain topic"));
+            }
+        }
     }
 
     #[test]
