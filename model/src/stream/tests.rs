@@ -159,6 +159,21 @@ impl Log {
 }
 
 #[test]
+fn an_extent_that_ends_early_hides_unread_messages_that_a_cursor_knows() {
+    let mut log = Log::default();
+    log.append(6);
+    let which = log.open("workers", Rules::default()).unwrap();
+    log.take(which, "ann", 1).unwrap();
+    log.append(2);
+
+    let stream = log.machine.stream();
+    let cursor = stream.cursor_at(which).unwrap();
+    let unread = |next| Vec::from_iter(cursor.unread(Extent { start: 0, next }));
+    assert_eq!([unread(1), unread(4), unread(7)], [vec![], vec![(1, 4)], vec![(1, 6), (6, 7)]]);
+    assert_eq!(cursor.view(stream, Extent { start: 0, next: 4 }).unread, 3);
+}
+
+#[test]
 fn ids_follow_the_time_and_cost_no_rows_until_a_writer_chooses_them() {
     let mut log = Log::stream();
     for offset in 0..50 {

@@ -1,5 +1,6 @@
 //! Queries of a stream and its named cursors, for the leader's plans, for clients and for operators.
 //! Nothing here changes the state. Each query takes the log's extent, of which a cursor may not have heard yet.
+//! A leader's extent ends at the last stable offset, so a cursor may also know of offsets beyond it.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ pub struct StreamView {
     /// The log start, and the offset of the next record.
     pub start: i64,
     pub next: i64,
-    /// The number of records; of a compacted topic, an upper bound.
+    /// The number of records; with compaction or transactions, an upper bound.
     pub length: u64,
     /// The next record gets a greater id.
     pub last: Id,
@@ -38,6 +39,9 @@ pub struct Usage {
     /// The times of the first and the last record, in ms since 1970. Only the log knows them.
     pub first_ms: Option<i64>,
     pub last_ms: Option<i64>,
+    /// Some offsets may be markers or aborted records. Only the log knows that too.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_transactions: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,6 +129,7 @@ impl StreamState {
             keys: self.keys(extent),
             first_ms: None,
             last_ms: None,
+            has_transactions: false,
         }
     }
 
@@ -166,12 +171,13 @@ impl Cursor {
         self.set.state().next.max(self.progress.sought)
     }
 
-    /// The ranges of offsets that are left to hand out, ascending. Removed records are among them.
+    /// The ranges of the extent that are left to hand out, ascending. Removed records are among them.
     pub fn unread(&self, extent: Extent) -> impl Iterator<Item = (i64, i64)> + '_ {
         let ready = |from| self.set.next_ready(0, from, 0);
         let known = std::iter::successors(ready(extent.start), move |(_, end)| ready(*end));
         let new = self.first_new().max(extent.start);
-        known.chain((new < extent.next).then_some((new, extent.next)))
+        let all = known.chain([(new, extent.next)]);
+        all.take_while(move |(from, _)| *from < extent.next).map(move |(from, to)| (from, to.min(extent.next)))
     }
 
     /// The ranges that are unread, pending or dead and reach into `span`, in no order.
@@ -181,7 +187,7 @@ impl Cursor {
             let first = OffsetSet::next_run(set, span.start);
             std::iter::successors(first, move |(_, end)| set.next_run(*end)).take_while(begins_within)
         };
-        self.unread(span).take_while(begins_within).chain(runs(&self.owners.offsets)).chain(runs(&self.died))
+        self.unread(span).chain(runs(&self.owners.offsets)).chain(runs(&self.died))
     }
 
     /// The number of unread messages below the offset `end`. Of very scattered ones it is an upper bound.

@@ -159,7 +159,9 @@ impl Cursors {
             && Arc::ptr_eq(&handle.local, &local)
             && !task.is_finished()
         {
-            if handle.is_open() && (self.newer_rules(handle).is_some() || self.needs_entry(handle)) {
+            if handle.is_open()
+                && (self.newer_rules(handle).is_some() || self.needs_entry(handle) || handle.may_lag_by_markers())
+            {
                 handle.of_named.needs_maintenance.notify_one();
             }
             return handle.follow(rules);

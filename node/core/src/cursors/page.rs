@@ -34,7 +34,7 @@ pub struct Page {
     pub entries: Vec<StreamEntry>,
     /// The offsets of the span that the page has left out. A reader goes on at their start, even if there are none.
     pub rest: Range<i64>,
-    /// The number of records among them; of a compacted topic, an upper bound.
+    /// The number of records among them; with compaction or transactions, an upper bound.
     pub left: u64,
     /// For [`Cursors::wait`].
     pub seen: ReadWatermark,

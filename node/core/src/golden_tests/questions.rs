@@ -324,7 +324,8 @@ fn led_stream() -> LedLog {
     let paused = LogCursor { figures, has_leases: true, deliveries, ..led_log().cursors.remove(0) };
     let view =
         StreamView { start: 5, next: 9, length: 4, last: Id::ZERO, last_removed: Id::ZERO, added: 9, cursors: 1 };
-    let usage = Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None };
+    let usage =
+        Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None, has_transactions: false };
     LedLog { log: GROUP, cursors: vec![paused], queue_lag_seconds: None, usage: Some(usage) }
 }
 

@@ -166,8 +166,15 @@ fn cursor_with_leases() -> NamedCursorView {
 fn outcomes() {
     check("17/stream-outcomes", |golden| {
         let page = || Packed { records: vec![(AT, 1)], rest: 301..400, left: 98, seen: SEEN, parsed: Vec::new() };
-        let usage =
-            Usage { view: STREAM, version: 2, bytes: 300, keys: Some(5), first_ms: Some(5), last_ms: Some(NOW) };
+        let usage = Usage {
+            view: STREAM,
+            version: 2,
+            bytes: 300,
+            keys: Some(5),
+            first_ms: Some(5),
+            last_ms: Some(NOW),
+            has_transactions: false,
+        };
         let leased = Leased { deliveries: vec![Delivery { count: 2, sequence: 302 }], unread: 98, dead: vec![5] };
         let subjects = [("orders.eu".to_owned(), SubjectCount { count: 2, last: 300 })].into();
         let idle = IdleMessage { position: AT, idle_ms: 60_000, deliveries: 2 };

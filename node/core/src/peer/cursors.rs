@@ -63,7 +63,7 @@ pub struct CursorDeliveries {
 /// Where a named cursor stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CursorFigures {
-    /// Messages that are left to hand out; of a compacted topic, an upper bound.
+    /// Messages that are left to hand out; with compaction or transactions, an upper bound.
     pub unread: u64,
     /// Those of them that the cursor's filter may not pass, since they have yet to be compared with it. Absent if 0.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -1,5 +1,6 @@
 //! XRANGE and XREVRANGE. Bounded: a reply beyond `GATHERED_BYTES_MAX` announces its length, and follows page by page.
-use node_core::access::{Permit, Read};
+use model::controller::topology::LogOperation;
+use node_core::access::{Describe, Permit, Read};
 use node_core::cursors::{RangeBound, ReadRange, StreamHandle};
 use wire::resp::Reply;
 
@@ -35,11 +36,15 @@ pub fn too_large() -> Failure {
     Failure::err(format!("the reply would have more than {GATHERED_BYTES_MAX} bytes: give a smaller COUNT"))
 }
 
-/// Such a log has gaps, so the length of a range is not known ahead.
-fn is_compacted(client: &Client, stream: &StreamHandle) -> bool {
+/// Compaction and transactions leave gaps, so the length of a range is not known ahead.
+async fn has_gaps(client: &Client, stream: &Permit<Read, StreamHandle>) -> Result<bool> {
     let image = client.shared.image();
     let topic = image.topic_by_id(stream.queue().topic).filter(|_| stream.queue().is_partition());
-    topic.is_some_and(|topic| image.compaction(topic, Some(client.shared.node_id())).is_some())
+    if topic.is_some_and(|topic| image.compaction(topic, Some(client.shared.node_id())).is_some()) {
+        return Ok(true);
+    }
+    let is_shared = image.allows(stream.queue(), LogOperation::KafkaTransaction);
+    Ok(is_shared && client.cursors().usage(&client.also(Describe, stream)?).await?.has_transactions)
 }
 
 pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Result<Reply> {
@@ -62,7 +67,7 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
     }
     let span = ReadRange { from: RangeBound::Id(from), to: RangeBound::after(to), count, backwards, confirmed: true };
     let (first, mut rest) = gather(client, &stream, span).await?;
-    if rest.count > 0 && is_compacted(client, &stream) {
+    if rest.count > 0 && has_gaps(client, &stream).await? {
         return Err(too_large());
     }
     client.put(Reply::ArrayOf(first.count + rest.count)).await;

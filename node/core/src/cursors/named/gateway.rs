@@ -230,14 +230,15 @@ impl Cursors {
     /// One page of a span. It is empty only if the span has no record.
     pub async fn read(&self, stream: &Permit<Read, StreamHandle>, mut span: ReadRange) -> Result<Page, StreamError> {
         let count = span.count;
-        loop {
-            let page = self.page(stream, Call::Read(span)).await?;
-            if !page.entries.is_empty() || page.left == 0 || count == 0 {
-                return Ok(page.cut(count, span.backwards));
-            }
-            // Compaction has left a gap, which may be wide.
+        let mut page = self.page(stream, Call::Read(span)).await?;
+        // The first call has fixed the span's end, so whatever comes later must still wake the reader.
+        let seen = page.seen;
+        while page.entries.is_empty() && page.left > 0 && count > 0 {
+            // Compaction or a transaction has left a gap, which may be wide.
             span = ReadRange { count: PAGE_MAX, ..span.within(&page.rest) };
+            page = self.page(stream, Call::Read(span)).await?;
         }
+        Ok(Page { seen, ..page }.cut(count, span.backwards))
     }
 
     /// The records at the first of these positions, at least one; `None` for each that is gone.

@@ -1,6 +1,7 @@
 //! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
 //! `turns`, and is answered after its commit. Keeps no state except a cache, the lines of waiting consumers and the
 //! roster of readers.
+//! Invariant: for whatever reads, waits or counts, the log ends at its last stable offset.
 pub(in crate::cursors) mod advisories;
 mod age;
 pub(in crate::cursors) mod cache;
@@ -62,6 +63,11 @@ impl Handle {
         self.local.raft().partition(read).ok_or(CallError::Retry)
     }
 
+    /// Whether some offsets may be markers or aborted records, which only a read of the log tells from messages.
+    fn has_transactions(&self) -> bool {
+        self.machine(PartitionMachine::has_transactions) == Ok(true)
+    }
+
     /// A deposed leader may be behind, so what it knows must not end a client's work.
     async fn confirm(&self) -> Result<()> {
         if self.is_confirmed().await { Ok(()) } else { Err(CallError::Retry) }
@@ -105,15 +111,15 @@ impl Handle {
         }
     }
 
-    /// Waits until the log has grown since `seen`; or until the cursor has a due message, or unread ones and something
-    /// has happened since.
+    /// Waits until the stable part of the log has grown since `seen`; or until the cursor has a due message, or unread
+    /// ones and something has happened since.
     async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark, clock: &SharedClock) -> Result<Outcome> {
         let until_news = |machine: &PartitionMachine| {
             let Some(name) = cursor else {
-                return Some(if machine.next_offset() > seen.next { Duration::ZERO } else { WAIT });
+                return Some(if machine.last_stable_offset() > seen.next { Duration::ZERO } else { WAIT });
             };
             let (_, cursor) = machine.stream().cursor(name)?;
-            let has_unread = cursor.credit() > 0 && cursor.unread(machine.extent()).next().is_some();
+            let has_unread = cursor.credit() > 0 && cursor.unread(machine.stable_extent()).next().is_some();
             if machine.applied().0 > seen.applied && has_unread {
                 return Some(Duration::ZERO);
             }
@@ -140,7 +146,7 @@ impl Handle {
         // No entry tells an ordered cursor that the node's budget lets it look further ahead; only a take finds out.
         let is_blocked = |machine: &PartitionMachine| {
             cursor.and_then(|name| machine.stream().cursor(name)).is_some_and(|(_, cursor)| {
-                cursor.rules().ordered_by.is_some() && cursor.unread(machine.extent()).next().is_some()
+                cursor.rules().ordered_by.is_some() && cursor.unread(machine.stable_extent()).next().is_some()
             })
         };
         self.machine(is_blocked).map(Outcome::Woken)
@@ -148,7 +154,7 @@ impl Handle {
 }
 
 fn seen(machine: &PartitionMachine) -> ReadWatermark {
-    ReadWatermark { next: machine.next_offset(), applied: machine.applied().0 }
+    ReadWatermark { next: machine.last_stable_offset(), applied: machine.applied().0 }
 }
 
 fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
@@ -175,7 +181,7 @@ impl Cursors {
             }
 
             Call::Describe => {
-                Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.extent())).await?)
+                Outcome::Stream(handle.confirmed(|machine| machine.stream().view(machine.stable_extent())).await?)
             }
             Call::Usage => Outcome::Usage(Report(self.usage_here(handle).await?)),
             Call::Subjects { patterns, span } => {
@@ -212,18 +218,20 @@ impl Cursors {
     async fn cursors_here(&self, handle: &Handle) -> Result<(Outcome, Vec<Bytes>)> {
         let views = handle.confirmed(|machine| {
             let stream = machine.stream();
-            stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.extent())).collect()
+            stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.stable_extent())).collect()
         });
         Ok((Outcome::Cursors(Report(views.await?)), Box::pin(self.reader_views(handle)).await?))
     }
 
     async fn usage_here(&self, handle: &Handle) -> Result<Usage> {
-        let read = |machine: &PartitionMachine| (machine.stream().usage(machine.extent()), machine.max_timestamp().0);
+        let read =
+            |machine: &PartitionMachine| (machine.stream().usage(machine.stable_extent()), machine.max_timestamp().0);
         let (usage, newest_ms) = handle.confirmed(read).await?;
         // A busy stream may be trimmed faster than its first record is read.
         let first_ms = self.0.log.timestamp_at(&handle.local, usage.view.start).await.unwrap_or_default();
         let keys = if usage.keys.is_some() { usage.keys } else { self.subject_total(handle, usage.view).await };
-        Ok(Usage { keys, first_ms, last_ms: Some(newest_ms).filter(|ms| *ms >= 0), ..usage })
+        let last_ms = Some(newest_ms).filter(|ms| *ms >= 0);
+        Ok(Usage { keys, first_ms, last_ms, has_transactions: handle.has_transactions(), ..usage })
     }
 
     async fn trim_here(&self, handle: &Handle, trim: TrimRequest) -> Result<Outcome> {

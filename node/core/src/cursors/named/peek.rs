@@ -50,7 +50,7 @@ impl Cursors {
         Ok(Some(messages))
     }
 
-    /// The unread offsets of a reader, or of a cursor with a filter.
+    /// The unread offsets of a reader, or of a cursor that passes over some.
     async fn search_unread(
         &self,
         log: GroupId,
@@ -92,7 +92,9 @@ fn first_messages(
     };
 
     let mut messages = BTreeMap::new();
-    for offset in passing.unwrap_or_else(|| cursor.unread(machine.extent()).flat_map(offsets).take(count).collect()) {
+    for offset in
+        passing.unwrap_or_else(|| cursor.unread(machine.stable_extent()).flat_map(offsets).take(count).collect())
+    {
         messages.insert(offset, bare(offset, CursorMessageState::Unread));
     }
     for offset in cursor.died().flat_map(offsets).take(count) {

@@ -349,7 +349,7 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
         let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine)).collect();
 
         let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
-        views.extend(readers.map(|(reader, committed)| stream.reader_view(reader, committed, machine.extent())));
+        views.extend(readers.map(|(reader, committed)| stream.reader_view(reader, committed, machine.stable_extent())));
         views.sort_by(|one, other| one.name.cmp(&other.name));
         views
     })
@@ -357,7 +357,7 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
 
 /// Nothing waits for a Redis group that starts at an id which its stream has yet to reach.
 fn view_of(cursor: &Cursor, machine: &PartitionMachine) -> NamedCursorView {
-    let (stream, extent) = (machine.stream(), machine.extent());
+    let (stream, extent) = (machine.stream(), machine.stable_extent());
     let view = cursor.view(stream, extent);
     let id = stream.view(extent).last;
     if cursor.unread(extent).next().is_some_and(|(offset, _)| view.progress.passes_over(Position { offset, id })) {

@@ -37,8 +37,8 @@ pub(in crate::cursors) struct Matches {
 }
 
 impl Cursors {
-    /// The first or the last `count` records of `span` that match one of the patterns; without patterns all match. The
-    /// work is bounded, so there may be fewer, or none, although some are left.
+    /// The first or the last `count` committed records of `span` that match one of the patterns; without patterns all
+    /// match. The work is bounded, so there may be fewer, or none, although some are left.
     pub(in crate::cursors) async fn matching(
         &self,
         handle: &Handle,
@@ -48,7 +48,7 @@ impl Cursors {
         backwards: bool,
     ) -> Result<Matches> {
         let mut query = Query { patterns: patterns.into(), span, wanted: count.clamp(1, WANTED_MAX), backwards };
-        if query.matches_all() {
+        if query.matches_all() && !handle.has_transactions() {
             let offsets = handle.machine(|machine| query.take_present(machine, count))?;
             return Ok(Matches { offsets, rest: query.span });
         }

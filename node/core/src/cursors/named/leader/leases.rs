@@ -69,7 +69,7 @@ pub(super) fn until_due(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64
         return Some(Duration::from_millis(until_ms.abs_diff(now_ms)));
     }
     let (first_ms, _) = cursor.due_between()?;
-    let is_due = cursor.due(now_ms, machine.extent()).chain(orphans(cursor, machine)).next().is_some();
+    let is_due = cursor.due(now_ms, machine.stable_extent()).chain(orphans(cursor, machine)).next().is_some();
     Some(if is_due { Duration::ZERO } else { Duration::from_millis(first_ms.abs_diff(now_ms)) })
 }
 
@@ -79,7 +79,7 @@ pub(super) fn prolongations(machine: &PartitionMachine, now_ms: i64, delay_ms: i
     let verdict = LeaseVerdict::Release { delay_ms };
     let mut commands = Vec::new();
     for (which, cursor) in machine.stream().cursors().filter(|(_, cursor)| cursor.rules().delivery_limit.is_some()) {
-        let ending = cursor.due(now_ms + delay_ms, machine.extent()).filter_map(|offset| cursor.leased(offset));
+        let ending = cursor.due(now_ms + delay_ms, machine.stable_extent()).filter_map(|offset| cursor.leased(offset));
         let receipts: Vec<Receipt> = ending
             .filter(|(_, owner)| cursor.has_own_lease(owner))
             .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict })
@@ -92,13 +92,13 @@ pub(super) fn prolongations(machine: &PartitionMachine, now_ms: i64, delay_ms: i
 /// The pending offsets whose record is gone, once they keep further messages from being handed out.
 fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterator<Item = i64> + 'a {
     let pending = cursor.owners(None, Id::ZERO).take(if cursor.credit() == 0 { PAGE_MAX } else { 0 });
-    pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.extent()))
+    pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.stable_extent()))
 }
 
-/// The next unread ranges of `within`.
-fn unfiltered(cursor: &Cursor, within: Extent) -> Vec<(i64, i64)> {
-    let unread = cursor.unread(within).map(|(from, to)| (from, to.min(within.next))).take_while(|(from, to)| from < to);
-    unread.take(PAGE_MAX).collect()
+/// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
+/// neither do they reach a cursor without one.
+pub(super) fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
+    !cursor.filter().is_empty() || machine.has_transactions()
 }
 
 /// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
@@ -126,18 +126,17 @@ impl Cursors {
         wanted: u64,
         until: Instant,
     ) -> Result<i64> {
-        let (patterns, end) =
-            handle.named(which, |cursor, machine| (cursor.filter().to_vec(), machine.next_offset()))?;
-        if patterns.is_empty() {
-            return Ok(i64::MAX);
-        }
+        let filter = handle.named(which, |cursor, machine| {
+            needs_filtering(cursor, machine).then(|| (cursor.filter().to_vec(), machine.last_stable_offset()))
+        })?;
+        let Some((patterns, end)) = filter else { return Ok(i64::MAX) };
 
         loop {
             let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
             let ranges = handle.named(which, |cursor, machine| {
-                let is_enough = cursor.unread_before(filtered, machine.stream(), machine.extent()) > wanted;
+                let is_enough = cursor.unread_before(filtered, machine.stream(), machine.stable_extent()) > wanted;
                 let within = Extent { start: filtered.max(machine.log_start()), next: end };
-                if is_enough { Vec::new() } else { unfiltered(cursor, within) }
+                if is_enough { Vec::new() } else { cursor.unread(within).take(PAGE_MAX).collect() }
             })?;
             let Some(&(_, ranges_end)) = ranges.last() else { return Ok(end) };
             if Instant::now() >= until {
@@ -167,12 +166,13 @@ impl Cursors {
         let _or_later = Box::pin(self.trim_by_age(handle)).await;
         let outcome = self.apply_filter(handle, which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
         let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
-        let known = handle
-            .named(which, |cursor, machine| cursor.unread_before(filtered, machine.stream(), machine.extent()))?;
+        let known = handle.named(which, |cursor, machine| {
+            cursor.unread_before(filtered, machine.stream(), machine.stable_extent())
+        })?;
 
         let counting = Box::pin(self.unread_passing(handle, which, filtered));
         let passing_max = match outcome {
-            // The cursor has no filter.
+            // Every unread offset is a message.
             Ok(i64::MAX) => u64::MAX,
             // An upper bound will not do while it is open whether any message passes.
             Ok(_) if known == 0 => counting.await?,
@@ -181,7 +181,7 @@ impl Cursors {
             _ => timeout(COUNT_TIMEOUT, counting).await.ok().and_then(Result::ok).unwrap_or(u64::MAX),
         };
         handle.named(which, |cursor, machine| {
-            let view = cursor.view(machine.stream(), machine.extent());
+            let view = cursor.view(machine.stream(), machine.stable_extent());
             NamedCursorView { unread: view.unread.min(passing_max), ..view }
         })
     }
@@ -190,7 +190,7 @@ impl Cursors {
     /// since new messages may have replaced earlier ones, whose keys a listing would lack if it ended here.
     async fn unread_passing(&self, handle: &Handle, which: CursorRef, filtered: i64) -> Result<u64> {
         let (known, first, patterns) = handle.named(which, |cursor, machine| {
-            let extent = machine.extent();
+            let extent = machine.stable_extent();
             let beyond = Extent { start: filtered.max(extent.start), ..extent };
             let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
             (cursor.unread_before(filtered, machine.stream(), extent), first, cursor.filter().to_vec())
@@ -248,7 +248,7 @@ impl Cursors {
             // An acknowledgement of an earlier delivery may have come meanwhile.
             page.entries.retain(|entry| delivery(entry).is_some());
             let deliveries = page.entries.iter().filter_map(delivery).collect();
-            let unread = cursor.unread_before(end, machine.stream(), machine.extent());
+            let unread = cursor.unread_before(end, machine.stream(), machine.stable_extent());
             Leased { deliveries, unread, dead }
         })?;
         // A take that has left nothing ends a listing, or a busy writer would keep it going for ever.
@@ -262,7 +262,7 @@ impl Cursors {
 
 /// The verdicts for those of the first `count` due messages that have had all their deliveries, and for orphans.
 fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
-    let due = cursor.due(now_ms, machine.extent()).take(count).filter_map(|offset| cursor.leased(offset));
+    let due = cursor.due(now_ms, machine.stable_extent()).take(count).filter_map(|offset| cursor.leased(offset));
     let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
     spent
         .chain(orphans(cursor, machine).take(count).filter_map(|offset| cursor.leased(offset)))

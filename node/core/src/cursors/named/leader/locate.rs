@@ -11,20 +11,25 @@ use crate::peer::queues::SeekTo;
 use crate::peer::streams::CallError;
 
 impl Cursors {
-    /// The offset of a mark, from the log start to the log's end.
+    /// The offset of a mark, from the log start to the last stable offset.
     pub(super) async fn locate(&self, handle: &Handle, mark: RangeBound) -> Result<i64> {
         let position = match mark {
             RangeBound::Offset(offset) => SeekTo::Offset(offset),
             RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
             RangeBound::Id(id) => return self.locate_id(handle, id).await,
         };
-        self.0.log.offset_of(&handle.local, position).await.map_err(|_| CallError::Retry)
+        let offset = self.0.log.offset_of(&handle.local, position).await.map_err(|_| CallError::Retry)?;
+        handle.machine(|machine| offset.min(machine.last_stable_offset()))
     }
 
     async fn locate_id(&self, handle: &Handle, id: Id) -> Result<i64> {
         let time_ms = i64::try_from(id.ms).unwrap_or(i64::MAX);
         let (place, earliest, applied) = handle.machine(|machine| {
-            (machine.stream().place(id, machine.extent()), machine.offset_for_timestamp(time_ms), machine.applied().0)
+            (
+                machine.stream().place(id, machine.stable_extent()),
+                machine.offset_for_timestamp(time_ms),
+                machine.applied().0,
+            )
         })?;
         let (from, to) = match place {
             Place::At(offset) => return Ok(offset),
@@ -55,7 +60,7 @@ impl Cursors {
 
     /// The position of the record at `offset`, if it is there.
     async fn position(&self, handle: &Handle, offset: i64) -> Result<Option<Position>> {
-        if !handle.machine(|machine| machine.stream().has(offset, machine.extent()))? {
+        if !handle.machine(|machine| machine.stream().has(offset, machine.stable_extent()))? {
             return Ok(None);
         }
         Ok(self.entries(&handle.local, &[offset], 0).await?.entries.pop().map(|entry| entry.position))

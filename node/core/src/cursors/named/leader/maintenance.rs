@@ -1,6 +1,6 @@
 //! What the leader of a log does unasked: gives a stream its limits, trims it by age, closes unused cursors, advances
-//! filtered cursors, retires spent messages, and announces push consumers to the nodes of their subscribers. A log that
-//! needs none of this costs nothing.
+//! cursors past filtered records and transactions' markers, retires spent messages, and announces push consumers to the
+//! nodes of their subscribers. A log that needs none of this costs nothing.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -131,19 +131,27 @@ impl Handle {
         Ok(())
     }
 
-    /// The cursors with leases. What the leader has cached of closed ones is dropped.
-    fn leasing(&self) -> Vec<CursorRef> {
-        let leasing = self.machine(|machine| {
-            machine.stream().cursors().filter(|(_, cursor)| cursor.leases().is_some()).map(|(which, _)| which).collect()
+    /// Whether cursors must be advanced past markers and aborted records. Those would stay as lag behind the last
+    /// message that a consumer takes, and later count as lost.
+    pub(in crate::cursors) fn may_lag_by_markers(&self) -> bool {
+        self.machine(|machine| machine.has_transactions() && machine.stream().cursor_count() > 0) == Ok(true)
+    }
+
+    /// The cursors with leases, and all of a log with transactions. What the leader has cached of others is dropped.
+    fn maintained(&self) -> Vec<CursorRef> {
+        let maintained = self.machine(|machine| {
+            let all = machine.stream().cursors();
+            let chosen = all.filter(|(_, cursor)| cursor.leases().is_some() || machine.has_transactions());
+            chosen.map(|(which, _)| which).collect()
         });
-        let leasing: Vec<CursorRef> = leasing.unwrap_or_default();
-        let open: BTreeSet<CursorRef> = leasing.iter().copied().collect();
+        let maintained: Vec<CursorRef> = maintained.unwrap_or_default();
+        let open: BTreeSet<CursorRef> = maintained.iter().copied().collect();
         let mut cache = self.of_named.cache();
         cache.used.retain(|of, _| open.contains(of));
         cache.abandoned.retain(|of| open.contains(of));
         cache.filtered.retain(|of, _| open.contains(of));
         cache.counted.retain(|of, _| open.contains(of));
-        leasing
+        maintained
     }
 }
 
@@ -195,8 +203,8 @@ impl Cursors {
         self.give_entries(handle).await?;
         let limits = self.image().subject_stream(&handle.queue).map(|stream| stream.limits).unwrap_or_default();
         let of_readers = handle.tend_readers().await?;
-        let mut leasing = handle.leasing();
-        if leasing.is_empty() && limits.age_ms.is_none() {
+        let mut cursors = handle.maintained();
+        if cursors.is_empty() && limits.age_ms.is_none() {
             return Ok(of_readers);
         }
 
@@ -208,8 +216,8 @@ impl Cursors {
         // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
         let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
         let until = Instant::now() + REST;
-        leasing.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(which).copied());
-        for which in leasing {
+        cursors.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(which).copied());
+        for which in cursors {
             if self.apply_filter(handle, which, wanted, until).await.is_err() {
                 pause = REST;
             }

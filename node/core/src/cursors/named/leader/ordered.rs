@@ -44,11 +44,11 @@ impl Windows {
         for (which, (window, share, _)) in &mut self.0 {
             let _closed = handle.named(*which, |cursor, machine| {
                 // A window lets acknowledged messages go only when it is asked for a free one.
-                if window.is_full(machine.next_offset()) {
+                if window.is_full(machine.last_stable_offset()) {
                     free(window, cursor, machine, 1);
                     share.exempt(window, cursor.owned_count());
                 }
-                share.show(window, machine.next_offset());
+                share.show(window, machine.last_stable_offset());
             });
         }
     }
@@ -136,7 +136,7 @@ fn touch_pending(window: &mut Window, handle: &Handle, which: CursorRef, ids: &[
 
 /// Up to `count` offsets that may be handed out, ascending.
 pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Vec<i64> {
-    let extent = machine.extent();
+    let extent = machine.stable_extent();
     window.follow(extent.start);
     window.free(count, 0, |offset| {
         if cursor.is_owned(offset) {
@@ -150,7 +150,7 @@ pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMach
 }
 
 fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wanted {
-    let Extent { start, next } = machine.extent();
+    let Extent { start, next } = machine.stable_extent();
     window.wanted(next, |from| {
         let unread = cursor.unread(Extent { start: start.max(from), next });
         unread.flat_map(|(from, to)| machine.stream().present(from, to))
@@ -178,7 +178,7 @@ impl Cursors {
             share.exempt(window, cursor.owned_count());
             window.allow(share.count(window.size()));
             let wanted =
-                (is_short && window.can_read(machine.next_offset())).then(|| wanted(window, cursor, machine))?;
+                (is_short && window.can_read(machine.last_stable_offset())).then(|| wanted(window, cursor, machine))?;
             share.count(window.size() + wanted.offsets.len());
             Some((by.clone(), wanted))
         })?;

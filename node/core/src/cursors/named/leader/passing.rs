@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::Result;
 use super::cache::{Counted, CountedStretch};
 use super::index::Matches;
+use super::leases::needs_filtering;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle};
 use crate::peer::streams::CallError;
@@ -38,7 +39,7 @@ impl Cursors {
     ) -> Result<Passing> {
         let found = handle.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(name)?;
-            Some((which, cursor.filter().to_vec(), machine.next_offset()))
+            Some((which, cursor.filter().to_vec(), machine.last_stable_offset()))
         })?;
         let (which, patterns, end) = found.ok_or(CallError::Retry)?;
         let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
@@ -64,7 +65,7 @@ impl Cursors {
 
         let beyond: u64 = stretches.values().map(|stretch| stretch.passing).sum();
         let oldest = [
-            handle.named(which, |cursor, machine| cursor.oldest_pending(machine.stream(), machine.extent()))?,
+            handle.named(which, |cursor, machine| cursor.oldest_pending(machine.stream(), machine.stable_extent()))?,
             handle.first_unread(which, 0..filtered)?,
             stretches.values().find_map(|stretch| stretch.first_passing),
         ];
@@ -78,7 +79,7 @@ impl Cursors {
         })
     }
 
-    /// The first unread offsets from `from` on that pass the cursor's filter; `None` if it has none.
+    /// The first unread offsets from `from` on that pass the cursor's filter; `None` if all do.
     pub(in crate::cursors) async fn peek_passing(
         &self,
         handle: &Handle,
@@ -87,14 +88,17 @@ impl Cursors {
         count: usize,
     ) -> Result<Option<Vec<i64>>> {
         let found = handle.machine(|machine| {
-            let (which, cursor) = machine.stream().cursor(name).filter(|(_, cursor)| !cursor.filter().is_empty())?;
-            Some((which, cursor.filter().to_vec(), machine.next_offset()))
+            let (which, cursor) =
+                machine.stream().cursor(name).filter(|(_, cursor)| needs_filtering(cursor, machine))?;
+            Some((which, cursor.filter().to_vec(), machine.last_stable_offset()))
         })?;
         let Some((which, patterns, end)) = found else { return Ok(None) };
 
         let first = handle.first_unread(which, from..end)?.unwrap_or(end);
         let mut offsets = self.matching(handle, &patterns, first..end, count, false).await?.offsets;
-        handle.named(which, |cursor, machine| offsets.retain(|offset| cursor.is_unread(*offset, machine.extent())))?;
+        handle.named(which, |cursor, machine| {
+            offsets.retain(|offset| cursor.is_unread(*offset, machine.stable_extent()))
+        })?;
         Ok(Some(offsets))
     }
 
@@ -109,7 +113,7 @@ impl Cursors {
         let Matches { mut offsets, rest } = self.matching(handle, patterns, span.clone(), COUNTED_MAX, false).await?;
         let end = rest.start.min(span.end);
         handle.named(which, |cursor, machine| {
-            let extent = machine.extent();
+            let extent = machine.stable_extent();
             offsets.retain(|offset| cursor.is_unread(*offset, extent) && machine.stream().has(*offset, extent));
             CountedStretch {
                 end,
@@ -143,11 +147,8 @@ fn unread<'a>(
     machine: &'a PartitionMachine,
     span: Range<i64>,
 ) -> impl Iterator<Item = (i64, i64)> + 'a {
-    let stream = machine.stream();
-    let end = span.end;
-    let within = Extent { start: span.start.max(machine.log_start()), next: end };
-    let ranges = cursor.unread(within).take_while(move |(from, _)| *from < end);
-    ranges.flat_map(move |(from, to)| stream.present(from, to.min(end)))
+    let within = Extent { start: span.start.max(machine.log_start()), next: span.end };
+    cursor.unread(within).flat_map(move |(from, to)| machine.stream().present(from, to))
 }
 
 /// Joins short stretches, so that their number grows with the pages of a backlog, and not with the reports about it.

@@ -88,8 +88,8 @@ impl Cursors {
     /// fewer records are tried until they fit into one page.
     async fn last_of(&self, handle: &Handle, range: Range<i64>, mut count: usize) -> Result<Fetched> {
         loop {
-            let first =
-                handle.machine(|machine| machine.stream().back_from(range.end, count as u64, machine.extent()))?;
+            let first = handle
+                .machine(|machine| machine.stream().back_from(range.end, count as u64, machine.stable_extent()))?;
             let first = first.clamp(range.start, range.end);
             let Fetched { entries, stopped_at } = self.first_of(handle, first..range.end, count).await?;
             if stopped_at.is_none() {

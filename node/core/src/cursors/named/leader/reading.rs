@@ -41,7 +41,12 @@ impl Unread {
     }
 
     fn present_lasts(&self, machine: &PartitionMachine, count: usize) -> Vec<i64> {
-        self.lasts().iter().copied().filter(|last| machine.stream().has(*last, machine.extent())).take(count).collect()
+        self.lasts()
+            .iter()
+            .copied()
+            .filter(|last| machine.stream().has(*last, machine.stable_extent()))
+            .take(count)
+            .collect()
     }
 
     /// From this offset on, the reader gets every record that matches.
@@ -198,7 +203,8 @@ impl Cursors {
 
     /// The next offsets, up to `count`, and the offset at which the search goes on.
     async fn first_unread(&self, handle: &Handle, unread: &Unread, count: usize) -> Result<(Vec<i64>, i64)> {
-        let (lasts, extent) = handle.machine(|machine| (unread.present_lasts(machine, count), machine.extent()))?;
+        let (lasts, extent) =
+            handle.machine(|machine| (unread.present_lasts(machine, count), machine.stable_extent()))?;
         if let Some(next) = lasts.last().map(|last| last + 1) {
             return Ok((lasts, next));
         }
@@ -221,8 +227,8 @@ impl Cursors {
                 machine.stream().count(from.max(machine.log_start()).min(end), end)
             };
             let (extent, before) =
-                handle.machine(|machine| (machine.extent(), present(machine, machine.next_offset())))?;
-            if before == 0 || patterns.is_empty() {
+                handle.machine(|machine| (machine.stable_extent(), present(machine, machine.last_stable_offset())))?;
+            if before == 0 || (patterns.is_empty() && !handle.has_transactions()) {
                 return Ok(before);
             }
 
@@ -307,7 +313,7 @@ impl Cursors {
         let (sent, active_ms, is_pulled) = live.ok_or(CallError::Retry)?;
         let view = handle.machine(|machine| {
             let (reader, _) = machine.stream().reader_at(which)?;
-            Some(machine.stream().reader_view(reader, sent, machine.extent()))
+            Some(machine.stream().reader_view(reader, sent, machine.stable_extent()))
         })?;
         let mut view = view.ok_or(CallError::Retry)?;
         view.leases.active_ms = active_ms;
@@ -392,7 +398,7 @@ impl Cursors {
 
 impl Handle {
     fn readers_mark(&self) -> Result<ReadersMark> {
-        let next = self.machine(PartitionMachine::next_offset)?;
+        let next = self.machine(PartitionMachine::last_stable_offset)?;
         let mut roster = self.roster();
         Ok(ReadersMark { epoch: *roster.epoch.get_or_insert_with(rand::random), next, ended: roster.ended_count })
     }

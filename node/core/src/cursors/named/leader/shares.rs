@@ -45,11 +45,12 @@ impl Cursors {
             let end = if cursor.filter().is_empty() { i64::MAX } else { filtered };
             let unread = match windows.of(which) {
                 Some(window) => ordered::free(window, cursor, machine, wanted).partition_point(|offset| *offset < end),
-                None => cursor.unread_before(end, machine.stream(), machine.extent()) as usize,
+                None => cursor.unread_before(end, machine.stream(), machine.stable_extent()) as usize,
             };
-            let due = cursor.due(now_ms, machine.extent()).filter(|offset| accepted.binary_search(offset).is_err());
+            let due =
+                cursor.due(now_ms, machine.stable_extent()).filter(|offset| accepted.binary_search(offset).is_err());
             // So would due messages whose record is gone.
-            let due = due.filter(|offset| machine.stream().has(*offset, machine.extent()));
+            let due = due.filter(|offset| machine.stream().has(*offset, machine.stable_extent()));
             let count = due.take(wanted).count() + unread.min(cursor.credit_after(accepted));
             Supply { count, applied: machine.applied().0 }
         })?;
@@ -140,6 +141,6 @@ impl Handle {
 
 /// The log's applied index, if the cursor has unread messages and may hand out more.
 fn unread_at(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<u64> {
-    let has_unread = cursor.credit() > 0 && cursor.unread(machine.extent()).next().is_some();
+    let has_unread = cursor.credit() > 0 && cursor.unread(machine.stable_extent()).next().is_some();
     (has_unread && cursor.pause_at(now_ms).is_none()).then_some(machine.applied().0)
 }

@@ -27,7 +27,7 @@ impl Handle {
         }
         self.named(which, |cursor, machine| {
             let is_headers_only = cursor.leases().is_some_and(Leases::is_headers_only);
-            let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.extent());
+            let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.stable_extent());
             let mut sizes = BTreeMap::new();
             for (entry, sequence) in entries.iter().zip(cursor.delivered().sequence + 1..) {
                 let offset = entry.position.offset;

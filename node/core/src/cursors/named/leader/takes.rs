@@ -76,7 +76,7 @@ impl Waiting {
 impl Unread {
     fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut unread = Unread::default();
-        for (mut from, to) in cursor.unread(machine.extent()) {
+        for (mut from, to) in cursor.unread(machine.stable_extent()) {
             for (first, end) in machine.stream().present(from, to).chain([(to, to)]) {
                 if from < first {
                     unread.removed.push((from, first));
@@ -95,7 +95,7 @@ impl Unread {
     /// With order by key. Removed records are passed once no unread one is before them.
     fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut offsets = ordered::free(window, cursor, machine, count + 1);
-        let has_more = offsets.len() > count || window.can_read(machine.next_offset());
+        let has_more = offsets.len() > count || window.can_read(machine.last_stable_offset());
         offsets.truncate(count);
         Unread { offsets, has_more, ..Unread::of(cursor, machine, 0) }
     }
@@ -118,7 +118,7 @@ impl Cursors {
             }
             let is_repeatable =
                 |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
-            let due = cursor.due(now_ms, machine.extent()).take(count + PAGE_MAX).filter(is_repeatable);
+            let due = cursor.due(now_ms, machine.stable_extent()).take(count + PAGE_MAX).filter(is_repeatable);
             let due: BTreeSet<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
 
             let credit = cursor.credit_after(accepted);
@@ -157,7 +157,7 @@ impl Cursors {
         // One message beyond the shares shows whether more are left.
         let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
         let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted).await?;
-        // Compaction has left a gap, which may be wide.
+        // Compaction or a transaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
             (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted).await?;
         }

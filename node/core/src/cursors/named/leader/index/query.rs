@@ -45,7 +45,7 @@ impl Hits {
     /// The hits within `seen` whose records are present.
     pub(super) fn present(self, machine: &PartitionMachine) -> Subjects {
         let Self { mut subjects, seen } = self;
-        let (stream, extent) = (machine.stream(), machine.extent());
+        let (stream, extent) = (machine.stream(), machine.stable_extent());
         let first_run = stream.present(seen.start.max(extent.start), seen.end).next();
         let is_whole = first_run == Some((seen.start, seen.end));
         subjects.retain_mut(|(_, offsets)| {
@@ -80,8 +80,8 @@ impl Query {
     }
 
     pub(super) fn clamp(&mut self, machine: &PartitionMachine) {
-        let start = self.span.start.clamp(machine.log_start(), machine.next_offset());
-        self.span = start..self.span.end.clamp(start, machine.next_offset());
+        let start = self.span.start.clamp(machine.log_start(), machine.last_stable_offset());
+        self.span = start..self.span.end.clamp(start, machine.last_stable_offset());
     }
 
     /// Takes what a look has seen off the span, and returns its matches.
@@ -99,8 +99,11 @@ impl Query {
         self.clamp(machine);
         let Range { start, end } = self.span;
         let stream = machine.stream();
-        let first =
-            if self.backwards { stream.back_from(end, count as u64, machine.extent()).max(start) } else { start };
+        let first = if self.backwards {
+            stream.back_from(end, count as u64, machine.stable_extent()).max(start)
+        } else {
+            start
+        };
 
         let mut present = stream.present(first, end).flat_map(|(from, to)| from..to);
         let offsets: Vec<i64> = present.by_ref().take(count).collect();
@@ -119,7 +122,7 @@ impl Query {
         }
 
         for name in self.patterns.iter().collect::<BTreeSet<_>>() {
-            let all = machine.stream().offsets_of(digest(&[name.as_bytes()]), machine.extent())?;
+            let all = machine.stream().offsets_of(digest(&[name.as_bytes()]), machine.stable_extent())?;
             let within = all.filter(|offset| self.span.contains(offset));
             let mut offsets: Vec<i64> = match self.backwards {
                 true => within.rev().take(self.wanted).collect(),

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use model::record::BatchKind;
+
 use super::Result;
 use super::query::{Hits, Query};
 use crate::base::message::view;
@@ -18,7 +20,7 @@ const BYTES_MAX: usize = 2 << 20;
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
 impl Cursors {
-    /// The query's span must end within the log.
+    /// The query's span must end within the stable part of the log.
     pub(super) async fn scan_hits(&self, handle: &Handle, query: Query) -> Result<Hits> {
         tokio::task::yield_now().await;
         let Range { start, end } = query.span;
@@ -74,8 +76,8 @@ impl Cursors {
         Ok(Hits { subjects: subjects.into_iter().collect(), seen })
     }
 
-    /// The first batches of `span`, and the offset below which none is left out. They are decoded afterwards, because
-    /// apply waits for a scan's visitor.
+    /// The first committed batches of `span`, and the offset below which none is left out. They are decoded afterwards,
+    /// because apply waits for a scan's visitor.
     async fn batches(&self, handle: &Handle, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
         let (applied, clean) = handle.machine(|machine| (machine.applied().0, *machine.clean()))?;
         let mut batches = Vec::new();
@@ -90,7 +92,9 @@ impl Cursors {
             if batch.next_offset >= span.end || bytes >= BYTES_MAX {
                 stopped_at = Some(batch.next_offset.min(span.end));
             }
-            batches.push(batch);
+            if batch.kind == BatchKind::Data {
+                batches.push(batch);
+            }
             if stopped_at.is_some() { Step::StopAfter } else { Step::Next }
         };
         let scanned = self.0.log.scan_kept(&handle.local, span.start, applied, 0, collect).await;
