@@ -48,6 +48,7 @@ check: bootstrap
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
 	pyflakes3 docs/move tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
+	  tests/clients/python/transaction_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
 	  tests/clients/python/matrix.py tests/kinds
 	tests/manual/vet

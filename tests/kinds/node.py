@@ -26,6 +26,7 @@ TIMEOUT_S = 30
 LISTENERS = ("kafka", "amqp", "admin", "peer", "redis", "nats")
 PORTS = {listener: int(sys.argv[1]) + step for step, listener in enumerate(LISTENERS)}
 ADDRESSES = {listener: f"127.0.0.1:{port}" for listener, port in PORTS.items()}
+KAFKA_CONFIG = {"bootstrap.servers": ADDRESSES["kafka"], "log_level": 0, "retry.backoff.ms": 20}
 RETENTION_CHECK_MS = 200
 
 LOOP = asyncio.new_event_loop()
@@ -88,9 +89,8 @@ def channel() -> Iterator[BlockingChannel]:
 
 class Clients:
     def __init__(self) -> None:
-        kafka = {"bootstrap.servers": ADDRESSES["kafka"], "log_level": 0, "retry.backoff.ms": 20}
-        self.admin = AdminClient(kafka)
-        self.producer = Producer(kafka | {"linger.ms": 0, "message.timeout.ms": TIMEOUT_S * 1000})
+        self.admin = AdminClient(KAFKA_CONFIG)
+        self.producer = Producer(KAFKA_CONFIG | {"linger.ms": 0, "message.timeout.ms": TIMEOUT_S * 1000})
         self.redis = redis.Redis("127.0.0.1", PORTS["redis"], protocol=2, decode_responses=True)
         self.redis.response_callbacks.clear()
         self.nats = wait(nats.connect(f"nats://{ADDRESSES['nats']}", reconnect_time_wait=0.1))

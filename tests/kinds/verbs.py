@@ -8,10 +8,10 @@ from subprocess import CompletedProcess
 
 import kafka
 from common import WORK
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from logs import DAY_MS, MESSAGES, Log
-from node import ADDRESSES, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
+from node import ADDRESSES, KAFKA_CONFIG, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
 from pika.adapters.blocking_connection import BlockingChannel
 
 # confluent-kafka warns of AlterConfigs.
@@ -53,6 +53,24 @@ def alter_configs(log: Log) -> None:
     result(log.clients.admin.alter_configs([ConfigResource("topic", log.name, set_config={"retention.ms": "1"})]))
 
 
+def transact(log: Log, step: Callable[[Producer], object]) -> None:
+    producer = Producer(KAFKA_CONFIG | {"transactional.id": log.stem})
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    try:
+        step(producer)
+        producer.commit_transaction(log.leader_timeout_s)
+    except KafkaException as refusal:
+        raise Refused(refusal) from None
+
+
+def commit_in_transaction(log: Log) -> None:
+    with closing(Consumer(KAFKA_CONFIG | {"group.id": log.consumer})) as consumer:
+        group = consumer.consumer_group_metadata()
+    offsets = [TopicPartition(log.name, 0, 2)]
+    transact(log, lambda producer: producer.send_offsets_to_transaction(offsets, group, log.leader_timeout_s))
+
+
 KAFKA: dict[str, Callable[[Log], object]] = {
     "Produce": lambda log: log.clients.produce(log.name),
     "CreateTopics": lambda log: result(log.clients.admin.create_topics([NewTopic(log.name, 1)])),
@@ -64,6 +82,8 @@ KAFKA: dict[str, Callable[[Log], object]] = {
     "OffsetCommit": lambda log: log.commit(2),
     "OffsetDelete": delete_offset,
     "DeleteGroups": lambda log: result(log.clients.admin.delete_consumer_groups([log.consumer])),
+    "AddPartitionsToTxn; Produce; EndTxn": lambda log: transact(log, lambda writer: writer.produce(log.name, "job")),
+    "AddOffsetsToTxn; TxnOffsetCommit; EndTxn": commit_in_transaction,
 }
 
 

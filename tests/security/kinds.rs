@@ -56,6 +56,7 @@ fn closed_site() -> Site {
 
     for user in USERS {
         site.add_user(user, "operator");
+        site.as_owner(&format!("acl allow {user} write --transactional-id till"));
         let names = if matches!(user, "none" | "acl") { r"^amq\.nats$" } else { ".*" };
         for vhost in ["/", "shop"] {
             site.as_owner(&format!(
@@ -63,6 +64,8 @@ fn closed_site() -> Site {
             ));
         }
     }
+    // This makes the coordinators.
+    send_as(&site, "admin", "kafka FindCoordinator 10 v1 till 1b | after i");
     site
 }
 
