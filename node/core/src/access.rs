@@ -50,7 +50,7 @@ pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
 pub use question::CheckedResource;
 pub(crate) use remedy::{Remedy, remedies};
-pub use rights::GroupName;
+pub use rights::{GroupName, TransactionalId};
 pub use verdict::AccessDecision;
 
 /// How long a client waits for a starting node to join its cluster; then it tries another node.

@@ -3,6 +3,7 @@
 pub(crate) mod coordinator;
 mod lag;
 mod reset;
+mod transactions;
 mod trend;
 
 use std::ops::Deref;
@@ -25,9 +26,15 @@ use crate::router::LocalPartition;
 use crate::router::shard::GroupRequest;
 
 pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
+pub use crate::peer::transactions::{
+    PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
+};
 pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
+pub use transactions::{
+    InitProducer, NotAborted, ProducerCall, TransactionCode, TransactionError, TransactionalProduce,
+};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);

@@ -25,6 +25,7 @@ pub mod security;
 pub mod streams;
 pub mod subjects;
 pub mod tools;
+pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::io;

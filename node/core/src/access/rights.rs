@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
-use model::controller::security::{Resource, Right};
+use model::controller::security::{Kind, Resource, Right};
 use model::controller::topology::{
     Arguments, ExchangeSpec, NewQueue, NewStream, Policy, PutStream, Queue, SUBJECTS_EXCHANGE, TopologyChange,
     is_topic_name, topic_name,
 };
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
 use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
-use model::coordinator::{self, Sync, Who};
+use model::coordinator::{self, Commit, Sync, Who};
 use model::exchange::{Binding, Destination};
 use model::limits::NAME_BYTES_MAX;
 use model::named::Named;
@@ -26,6 +26,9 @@ const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
 /// A consumer group, by its id.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupName<'a>(pub &'a str);
+
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionalId<'a>(pub &'a str);
 
 /// Implements [`Guarded`] for types that need one right.
 macro_rules! one_right {
@@ -43,6 +46,7 @@ one_right! {
     Resource<'_>: |resource, operation| operation.on(resource.clone());
     Topic: |topic, operation| operation.on(Resource::topic(&topic.name));
     GroupName<'_>: |group, operation| operation.on(Resource::group(group.0));
+    TransactionalId<'_>: |id, operation| operation.on(Resource::new(Kind::TransactionalId, id.0));
     Who: |who, operation| operation.on(Resource::group(&who.group));
     Sync: |sync, operation| operation.on(Resource::group(&sync.who.group));
     ConfigResource: |of, operation| operation.on(configured(of));
@@ -117,11 +121,19 @@ impl Guarded for controller::Command {
     }
 }
 
-impl Guarded for coordinator::Command {
+impl Guarded for Commit {
     fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        let mut rights = vec![Read.on(Resource::group(&self.who.group))];
+        rights.extend(self.offsets.iter().map(|(_, offset)| Read.on(Resource::topic(&offset.name))));
+        rights
+    }
+}
+
+impl Guarded for coordinator::Command {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let (operation, group, topics): (_, _, Vec<&String>) = match self {
             Self::Leave { group, .. } => (Read, group, Vec::new()),
-            Self::Commit(commit) => (Read, &commit.who.group, commit.offsets.iter().map(|(_, at)| &at.name).collect()),
+            Self::Commit(commit) => return commit.rights(operation, image),
             Self::DeleteGroup(group) => (Delete, group, Vec::new()),
             Self::DeleteOffsets { group, spots } => (Delete, group, spots.iter().map(|(_, topic)| topic).collect()),
             _ => return vec![EVERYTHING],
