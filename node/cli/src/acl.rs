@@ -36,7 +36,7 @@ enum Verb {
         /// Only the rules that count for this user
         name: Option<String>,
     },
-    /// Allow a user operations on topics, groups, the streams of a virtual host, or the cluster
+    /// Allow a user operations on topics, groups, transactional ids, the streams of a virtual host, or the cluster
     #[command(after_help = "Examples:
   flotilla acl allow shop write --topic orders
   flotilla acl allow billing read --topic orders --group billing
@@ -81,7 +81,8 @@ enum Verb {
 
 /// An ACL for each operation and each resource.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("resources").args(["topic", "group", "streams_of", "cluster"]).required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("resources").required(true).multiple(true)
+    .args(["topic", "group", "transactional_id", "streams_of", "cluster"]))]
 struct Rule {
     /// User name, or * for every user
     name: String,
@@ -94,13 +95,16 @@ struct Rule {
     /// A consumer group, or * for every group
     #[arg(long)]
     group: Vec<String>,
+    /// A transactional id of Kafka's producers, or * for every id
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
     /// Every stream, bucket and Redis key of this virtual host, with its consumers; also those that are created later
     #[arg(long, value_name = "VHOST", conflicts_with = "prefix")]
     streams_of: Vec<String>,
     /// The cluster; whoever may alter it may also change users and rules
     #[arg(long)]
     cluster: bool,
-    /// Every topic or group whose name begins like this
+    /// Every topic, group or transactional id whose name begins like this
     #[arg(long, conflicts_with = "cluster")]
     prefix: bool,
     /// Only for clients at this IP address
@@ -109,7 +113,8 @@ struct Rule {
 }
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("resource").args(["topic", "group", "cluster", "queue", "exchange"]).required(true))]
+#[command(group = clap::ArgGroup::new("resource").required(true)
+    .args(["topic", "group", "transactional_id", "cluster", "queue", "exchange"]))]
 struct Question {
     /// User name
     name: String,
@@ -122,6 +127,9 @@ struct Question {
     /// A consumer group
     #[arg(long)]
     group: Option<String>,
+    /// A transactional id of Kafka's producers
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
     /// The cluster
     #[arg(long)]
     cluster: bool,
@@ -187,10 +195,11 @@ impl Rule {
     fn acls(&self, deny: bool) -> Vec<AclEntry> {
         let topics = self.topic.iter().map(|name| (Kind::Topic, name.as_str()));
         let groups = self.group.iter().map(|name| (Kind::Group, name.as_str()));
+        let ids = self.transactional_id.iter().map(|name| (Kind::TransactionalId, name.as_str()));
         let vhosts = self.streams_of.iter().map(|name| (Kind::Vhost, name.as_str()));
         let cluster = self.cluster.then_some((Kind::Cluster, CLUSTER_NAME));
         let mut acls = Vec::new();
-        for (kind, name) in topics.chain(groups).chain(vhosts).chain(cluster) {
+        for (kind, name) in topics.chain(groups).chain(ids).chain(vhosts).chain(cluster) {
             acls.extend(self.operations.iter().map(|operation| AclEntry {
                 // A name has no colon, so Kafka's way to write it is taken too.
                 principal: format!("{USER_TYPE}{}", self.name.trim_start_matches(USER_TYPE)),
@@ -283,6 +292,7 @@ async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Resul
     let named = [
         (Kind::Topic, &asked.topic),
         (Kind::Group, &asked.group),
+        (Kind::TransactionalId, &asked.transactional_id),
         (Kind::Queue, &asked.queue),
         (Kind::Exchange, &asked.exchange),
     ];

@@ -10,7 +10,8 @@ use crate::request::Request;
 use crate::text::{count, optional, sentence, time};
 use crate::widgets::{card, filter, incomplete, numbers, problem};
 
-const KINDS: [Kind; 6] = [Kind::Topic, Kind::Group, Kind::Cluster, Kind::Queue, Kind::Exchange, Kind::Vhost];
+const KINDS: [Kind; 7] =
+    [Kind::Topic, Kind::Group, Kind::TransactionalId, Kind::Cluster, Kind::Queue, Kind::Exchange, Kind::Vhost];
 /// Parameter, label and placeholder.
 const DETAILS: [[&str; 3]; 4] = [
     ["name", "Name", ""],
