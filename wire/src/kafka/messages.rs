@@ -264,6 +264,13 @@ messages! {
     SaslAuthenticate, sasl_authenticate, sasl_authenticate_request::SaslAuthenticateRequestData as SaslAuthenticateRequest, sasl_authenticate_response::SaslAuthenticateResponseData as SaslAuthenticateResponse;
     DescribeUserScramCredentials, describe_user_scram_credentials, describe_user_scram_credentials_request::DescribeUserScramCredentialsRequestData as DescribeUserScramCredentialsRequest, describe_user_scram_credentials_response::DescribeUserScramCredentialsResponseData as DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials, alter_user_scram_credentials, alter_user_scram_credentials_request::AlterUserScramCredentialsRequestData as AlterUserScramCredentialsRequest, alter_user_scram_credentials_response::AlterUserScramCredentialsResponseData as AlterUserScramCredentialsResponse;
+    AddPartitionsToTxn, add_partitions_to_txn, add_partitions_to_txn_request::AddPartitionsToTxnRequestData as AddPartitionsToTxnRequest, add_partitions_to_txn_response::AddPartitionsToTxnResponseData as AddPartitionsToTxnResponse;
+    AddOffsetsToTxn, add_offsets_to_txn, add_offsets_to_txn_request::AddOffsetsToTxnRequestData as AddOffsetsToTxnRequest, add_offsets_to_txn_response::AddOffsetsToTxnResponseData as AddOffsetsToTxnResponse;
+    EndTxn, end_txn, end_txn_request::EndTxnRequestData as EndTxnRequest, end_txn_response::EndTxnResponseData as EndTxnResponse;
+    WriteTxnMarkers, write_txn_markers, write_txn_markers_request::WriteTxnMarkersRequestData as WriteTxnMarkersRequest, write_txn_markers_response::WriteTxnMarkersResponseData as WriteTxnMarkersResponse;
+    TxnOffsetCommit, txn_offset_commit, txn_offset_commit_request::TxnOffsetCommitRequestData as TxnOffsetCommitRequest, txn_offset_commit_response::TxnOffsetCommitResponseData as TxnOffsetCommitResponse;
+    DescribeTransactions, describe_transactions, describe_transactions_request::DescribeTransactionsRequestData as DescribeTransactionsRequest, describe_transactions_response::DescribeTransactionsResponseData as DescribeTransactionsResponse;
+    ListTransactions, list_transactions, list_transactions_request::ListTransactionsRequestData as ListTransactionsRequest, list_transactions_response::ListTransactionsResponseData as ListTransactionsResponse;
 }
 
 #[cfg(test)]

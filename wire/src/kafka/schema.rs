@@ -5,6 +5,7 @@ mod groups;
 mod request;
 mod response;
 mod security;
+mod transactions;
 
 pub(crate) use request::of as request;
 pub(crate) use response::of as response;

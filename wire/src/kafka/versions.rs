@@ -131,6 +131,11 @@ apis! {
     DeleteRecords           = 21, 0..=2,  flexible 2,  advertised 0, false;
     InitProducerId          = 22, 0..=6,  flexible 2,  advertised 0, false;
     OffsetForLeaderEpoch    = 23, 2..=4,  flexible 4,  advertised 2, false;
+    AddPartitionsToTxn      = 24, 0..=3,  flexible 3,  advertised 0, false;
+    AddOffsetsToTxn         = 25, 0..=4,  flexible 3,  advertised 0, false;
+    EndTxn                  = 26, 0..=5,  flexible 3,  advertised 0, false;
+    WriteTxnMarkers         = 27, 1..=2,  flexible 1,  advertised 1, false;
+    TxnOffsetCommit         = 28, 0..=5,  flexible 3,  advertised 0, false;
     DescribeAcls            = 29, 1..=3,  flexible 2,  advertised 1, false;
     CreateAcls              = 30, 1..=3,  flexible 2,  advertised 1, false;
     DeleteAcls              = 31, 1..=3,  flexible 2,  advertised 1, false;
@@ -152,6 +157,8 @@ apis! {
     UpdateFeatures          = 57, 0..=2,  flexible 0,  advertised 0, false;
     DescribeCluster         = 60, 0..=2,  flexible 0,  advertised 0, false;
     DescribeProducers       = 61, 0..=0,  flexible 0,  advertised 0, false;
+    DescribeTransactions    = 65, 0..=0,  flexible 0,  advertised 0, false;
+    ListTransactions        = 66, 0..=2,  flexible 0,  advertised 0, false;
     ConsumerGroupHeartbeat  = 68, 0..=1,  flexible 0,  advertised 0, false;
     ConsumerGroupDescribe   = 69, 0..=1,  flexible 0,  advertised 0, false;
     ListConfigResources     = 74, 0..=1,  flexible 0,  advertised 0, false;

@@ -2,6 +2,7 @@
 
 use super::groups::request as groups;
 use super::security::request as security;
+use super::transactions::request as transactions;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, STR_ARRAY, UUID, array_of};
 use crate::bound::{Field, Kind, field};
 use crate::kafka::ApiKey;
@@ -297,5 +298,12 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
         ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,
         ApiKey::AlterUserScramCredentials => security::ALTER_CREDENTIALS,
+        ApiKey::AddPartitionsToTxn => transactions::ADD_PARTITIONS,
+        ApiKey::AddOffsetsToTxn => transactions::ADD_OFFSETS,
+        ApiKey::EndTxn => transactions::END,
+        ApiKey::WriteTxnMarkers => transactions::WRITE_MARKERS,
+        ApiKey::TxnOffsetCommit => transactions::OFFSET_COMMIT,
+        ApiKey::DescribeTransactions => transactions::DESCRIBE,
+        ApiKey::ListTransactions => transactions::LIST,
     }
 }

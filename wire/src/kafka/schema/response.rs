@@ -2,6 +2,7 @@
 
 use super::groups::response as groups;
 use super::security::response as security;
+use super::transactions::response as transactions;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, UUID, array_of};
 use crate::bound::{Field, Kind, field};
 use crate::kafka::ApiKey;
@@ -482,5 +483,11 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
         ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,
         ApiKey::AlterUserScramCredentials => security::ALTER_CREDENTIALS,
+        ApiKey::AddPartitionsToTxn | ApiKey::TxnOffsetCommit => transactions::BY_PARTITION,
+        ApiKey::AddOffsetsToTxn => transactions::ADD_OFFSETS,
+        ApiKey::EndTxn => transactions::END,
+        ApiKey::WriteTxnMarkers => transactions::WRITE_MARKERS,
+        ApiKey::DescribeTransactions => transactions::DESCRIBE,
+        ApiKey::ListTransactions => transactions::LIST,
     }
 }

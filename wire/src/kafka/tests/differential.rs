@@ -70,6 +70,13 @@ fn request_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byte
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateRequest>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsRequest>(version, body),
         ApiKey::AlterUserScramCredentials => through::<oracle::AlterUserScramCredentialsRequest>(version, body),
+        ApiKey::AddPartitionsToTxn => through::<oracle::AddPartitionsToTxnRequest>(version, body),
+        ApiKey::AddOffsetsToTxn => through::<oracle::AddOffsetsToTxnRequest>(version, body),
+        ApiKey::EndTxn => through::<oracle::EndTxnRequest>(version, body),
+        ApiKey::WriteTxnMarkers => through::<oracle::WriteTxnMarkersRequest>(version, body),
+        ApiKey::TxnOffsetCommit => through::<oracle::TxnOffsetCommitRequest>(version, body),
+        ApiKey::DescribeTransactions => through::<oracle::DescribeTransactionsRequest>(version, body),
+        ApiKey::ListTransactions => through::<oracle::ListTransactionsRequest>(version, body),
     }
 }
 
@@ -120,6 +127,13 @@ fn response_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byt
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateResponse>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsResponse>(version, body),
         ApiKey::AlterUserScramCredentials => through::<oracle::AlterUserScramCredentialsResponse>(version, body),
+        ApiKey::AddPartitionsToTxn => through::<oracle::AddPartitionsToTxnResponse>(version, body),
+        ApiKey::AddOffsetsToTxn => through::<oracle::AddOffsetsToTxnResponse>(version, body),
+        ApiKey::EndTxn => through::<oracle::EndTxnResponse>(version, body),
+        ApiKey::WriteTxnMarkers => through::<oracle::WriteTxnMarkersResponse>(version, body),
+        ApiKey::TxnOffsetCommit => through::<oracle::TxnOffsetCommitResponse>(version, body),
+        ApiKey::DescribeTransactions => through::<oracle::DescribeTransactionsResponse>(version, body),
+        ApiKey::ListTransactions => through::<oracle::ListTransactionsResponse>(version, body),
     }
 }
 
@@ -142,6 +156,7 @@ fn is_beyond_oracle(api: ApiKey, version: i16) -> bool {
             | (ApiKey::OffsetCommit | ApiKey::OffsetFetch, 10)
             | (ApiKey::InitProducerId, 6)
             | (ApiKey::DescribeLogDirs, 5)
+            | (ApiKey::WriteTxnMarkers, 2)
     )
 }
 
