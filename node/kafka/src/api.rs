@@ -8,6 +8,7 @@ use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use node_core::access::{Action, Permit};
 use node_core::base::PartitionRef;
+use node_core::log::Isolation;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
@@ -131,6 +132,12 @@ fn scram_mechanism(algorithm: Algorithm) -> i8 {
 /// The client's leader epoch, if it sent one (KIP-320).
 fn epoch(sent: i32) -> Option<i32> {
     (sent >= 0).then_some(sent)
+}
+
+/// A request's `isolation_level`.
+fn isolation(level: i8) -> Isolation {
+    const READ_COMMITTED: i8 = 1;
+    if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
 /// The endpoints of the leaders that a response names (KIP-951). `make` builds the response's own endpoint type.

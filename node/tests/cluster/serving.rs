@@ -46,7 +46,8 @@ async fn offsets_times_and_epochs() {
     for _ in 0..3 {
         rooms.log.append(request(partition, vec![batch(&["a", "b", "c"])])).await.unwrap();
     }
-    let at = async |position| rooms.log.list_offset(partition, position, None).await.unwrap().offset;
+    let isolation = node::log::Isolation::Uncommitted;
+    let at = async |position| rooms.log.list_offset(partition, position, None, isolation).await.unwrap().offset;
     assert_eq!(at(OffsetSpec::Earliest).await, 0);
     assert_eq!(at(OffsetSpec::Latest).await, 9);
     assert_eq!(at(OffsetSpec::Timestamp(1_001)).await, 1);

@@ -214,6 +214,7 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
         max_bytes: 1 << 20,
         leader_epoch: None,
         at_least_one: true,
+        isolation: node::log::Isolation::Uncommitted,
     }
 }
 

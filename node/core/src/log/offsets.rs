@@ -13,7 +13,7 @@ use wire::kafka::Batch;
 
 use super::read::bounds;
 use super::types::Step;
-use super::{Log, OffsetAt, OffsetSpec};
+use super::{Isolation, Log, OffsetAt, OffsetSpec};
 use crate::access::{Delete, Permit};
 use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
@@ -35,17 +35,21 @@ impl Log {
         partition: PartitionRef,
         position: OffsetSpec,
         leader_epoch: Option<i32>,
+        isolation: Isolation,
     ) -> Result<OffsetAt, Error> {
         let local = self.led_with_end(partition, leader_epoch).await?;
+        let before_end = |found: OffsetAt| -> Result<OffsetAt, Error> {
+            Ok(if found.offset < bounds(&local)?.end(isolation) { found } else { NOTHING })
+        };
         match position {
             OffsetSpec::Earliest | OffsetSpec::EarliestLocal => Ok(at(&local, bounds(&local)?.log_start)),
             OffsetSpec::Latest => {
                 self.confirm(partition, &local).await?;
-                Ok(at(&local, bounds(&local)?.high_watermark))
+                Ok(at(&local, bounds(&local)?.end(isolation)))
             }
             OffsetSpec::LatestTiered => Ok(NOTHING),
-            OffsetSpec::MaxTimestamp => self.max_timestamp(&local).await,
-            OffsetSpec::Timestamp(timestamp) => self.first_from(&local, timestamp).await,
+            OffsetSpec::MaxTimestamp => before_end(self.max_timestamp(&local).await?),
+            OffsetSpec::Timestamp(timestamp) => before_end(self.first_from(&local, timestamp).await?),
         }
     }
 

@@ -4,14 +4,12 @@ use bytes::{Bytes, BytesMut};
 use model::record::LiveBatch;
 use tokio::time::Instant;
 
-use super::types::Step;
-use super::{Log, ReadRequest, ReadResult};
+use super::selection::{Selected, Selection};
+use super::{Isolation, Log, ReadRequest, ReadResult};
 use crate::base::Error;
 use crate::base::trace::TracedOperation;
 use crate::router::LocalPartition;
 
-/// A response counts as full when at most 1/`FULL_PART` of it is free; another batch is unlikely to fit.
-const FULL_PART: usize = 64;
 /// How long a read beyond the known end may ask the quorum.
 const END_DEADLINE: std::time::Duration = std::time::Duration::from_millis(500);
 
@@ -25,8 +23,18 @@ pub(crate) struct Bounds {
     pub(crate) clean_end: i64,
 }
 
+impl Bounds {
+    /// Where the log ends for a reader.
+    pub(super) fn end(self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::Uncommitted => self.high_watermark,
+            Isolation::Committed => self.last_stable,
+        }
+    }
+}
+
 impl Log {
-    /// Reads committed batches from an offset. Returns at once, with no batches at the high watermark.
+    /// Reads committed batches from an offset. Returns at once, with no batches at the end of the log.
     ///
     /// # Errors
     /// Not the leader, epoch checks (KIP-320), offset outside the log, or not available yet on a new leader.
@@ -38,11 +46,12 @@ impl Log {
         let bounds = self.check_offset(&local, request.offset).await?;
         let wants = request.max_bytes > 0 || request.at_least_one;
         let since = Instant::now();
-        let (batches, is_full) = if wants && request.offset < bounds.high_watermark {
+        let selected = if wants && request.offset < bounds.end(request.isolation) {
             self.collect(&local, bounds, &request).await?
         } else {
-            (Vec::new(), false)
+            Selected::default()
         };
+        let Selected { batches, skipped_bytes, is_full } = selected;
         if let Some(first) = batches.first()
             && let Some(traced) = self.traced_batch(*request.partition, Some(&first.bytes))
         {
@@ -50,8 +59,8 @@ impl Log {
             traced.log_after(TracedOperation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);
         }
         let leader = self.leader(local.group());
-        let Bounds { high_watermark, log_start, .. } = bounds;
-        Ok(ReadResult { high_watermark, log_start, leader, batches, is_full })
+        let Bounds { high_watermark, last_stable, log_start, .. } = bounds;
+        Ok(ReadResult { high_watermark, last_stable, log_start, leader, batches, skipped_bytes, is_full })
     }
 
     /// The bounds, if `offset` lies within them. An offset past the end needs a quorum's confirmation, because a
@@ -72,43 +81,23 @@ impl Log {
         Ok(bounds)
     }
 
-    /// The batches, and whether there was no room for more.
-    async fn collect(
-        &self,
-        local: &LocalPartition,
-        bounds: Bounds,
-        request: &ReadRequest,
-    ) -> Result<(Vec<LiveBatch>, bool), Error> {
-        let (mut batches, mut is_full) = (Vec::new(), false);
-        let mut left = request.max_bytes;
-        let (offset, at_least_one) = (request.offset, request.at_least_one);
-        let ended = self
-            .scan(local, request.offset, bounds.applied, request.max_bytes, |batch| {
-                if batch.next_offset <= offset {
-                    return Step::Next;
-                }
-                let first = batches.is_empty() && at_least_one;
-                if batch.bytes.len() > left && !first {
-                    is_full = true;
-                    return Step::Stop;
-                }
-                left = left.saturating_sub(batch.bytes.len());
-                batches.push(batch);
-                is_full = left <= request.max_bytes / FULL_PART;
-                if is_full { Step::StopAfter } else { Step::Within(left) }
-            })
-            .await;
+    async fn collect(&self, local: &LocalPartition, bounds: Bounds, request: &ReadRequest) -> Result<Selected, Error> {
+        let mut selection = Selection::new(request, bounds.end(request.isolation));
+        let visit = |batch: LiveBatch| selection.visit(batch);
+        let ended = self.scan(local, request.offset, bounds.applied, request.max_bytes, visit).await;
+        let selected = selection.finish();
+
         let resume = match ended {
             // The following records were deleted during the read. The next read reports that.
-            Err(Error::OffsetOutOfRange { .. }) if !batches.is_empty() => None,
+            Err(Error::OffsetOutOfRange { .. }) if !selected.batches.is_empty() => None,
             ended => ended?,
         };
         if let Some(place) = resume {
             local.remember(place.offset, place.index);
         }
-        local.traffic().fetched_batches.inc_by(batches.len() as u64);
-        local.traffic().fetched_bytes.inc_by(bytes_of(&batches) as u64);
-        Ok((batches, is_full))
+        local.traffic().fetched_batches.inc_by(selected.batches.len() as u64);
+        local.traffic().fetched_bytes.inc_by(bytes_of(&selected.batches) as u64);
+        Ok(selected)
     }
 }
 

@@ -39,6 +39,16 @@ pub struct ReadRequest {
     pub leader_epoch: Option<i32>,
     /// Return the first batch even if it is longer than `max_bytes`.
     pub at_least_one: bool,
+    pub isolation: Isolation,
+}
+
+/// What a reader sees of transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Every batch below the high watermark.
+    Uncommitted,
+    /// The log ends at the last stable offset, and aborted batches are left out.
+    Committed,
 }
 
 /// What was read.
@@ -46,13 +56,17 @@ pub struct ReadRequest {
 pub struct ReadResult {
     /// End of what is committed and applied.
     pub high_watermark: i64,
+    /// The first offset of the oldest open transaction, or else the high watermark.
+    pub last_stable: i64,
     /// First offset that exists.
     pub log_start: i64,
     /// The leader that answered, with its epoch.
     pub leader: Leader,
-    /// Batches in offset order; may be empty at the high watermark.
+    /// Batches in offset order; may be empty at the end of the log. Of a committed read only the last may be aborted.
     pub batches: Vec<StoredBatch>,
-    /// Whether the read stopped at `max_bytes` rather than at the high watermark.
+    /// The bytes of the aborted batches that a committed read has passed.
+    pub skipped_bytes: usize,
+    /// Whether the read stopped at a limit rather than at the end of the log.
     pub is_full: bool,
 }
 
@@ -65,7 +79,7 @@ pub use model::record::LiveBatch as StoredBatch;
 pub enum OffsetSpec {
     /// Log start offset.
     Earliest,
-    /// High watermark, linearizable.
+    /// The end of the log, linearizable.
     Latest,
     /// The record with the largest timestamp.
     MaxTimestamp,

@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
+use model::record::BatchKind;
 use node_core::access::{Permit, Read};
 use node_core::base::message::envelope;
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
 use node_core::listening::MemoryPermit;
-use node_core::log::{ReadRequest, ReadResult};
+use node_core::log::{Isolation, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
 use tokio::time::{Instant, timeout_at};
 use wire::compression::Compression;
 use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, ServedBatch, encode_fetch_response};
@@ -19,7 +20,7 @@ use wire::kafka::messages::fetch::NodeEndpoint;
 use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
-use super::{endpoints, epoch, node, partition, topic};
+use super::{endpoints, epoch, isolation, node, partition, topic};
 use crate::Call;
 use crate::answer::Error;
 use crate::errors::Verb;
@@ -32,8 +33,6 @@ const TOPIC_IDS_FROM: i16 = 13;
 const ZSTD_FROM: i16 = 10;
 /// Longest wait that a client may ask for, so that a dead client's request does not stay for ever.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// `isolation_level` that wants a list of aborted transactions: empty until there are transactions.
-const READ_COMMITTED: i8 = 1;
 /// The leader epoch when none is reported.
 const NO_EPOCH: i32 = -1;
 
@@ -82,6 +81,8 @@ struct Round {
     partitions: Vec<FetchedPartition>,
     leaders: BTreeSet<NodeId>,
     bytes: usize,
+    /// The bytes of aborted batches. They count towards `min_bytes`, as in Kafka, which sends them.
+    skipped_bytes: usize,
     /// Bytes left for the remaining partitions; zero once a batch did not fit, so that nothing is read in vain.
     left: usize,
     /// Respond at once: after an error, or to a lagging consumer, whose whole batches may never add up to `min_bytes`.
@@ -118,7 +119,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
             continue;
         }
         held.shrink_to(round.bytes);
-        let enough = round.bytes >= min_bytes;
+        let enough = round.bytes + round.skipped_bytes >= min_bytes;
         if enough || round.is_due || partitions.is_empty() || Instant::now() >= deadline {
             return (round, held);
         }
@@ -133,13 +134,18 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
 }
 
 async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found: &[Found], granted: usize) -> Round {
+    let isolation = isolation(request.isolation_level);
     let mut round = Round { left: granted, ..Round::default() };
     for (wanted, found) in wanted.iter().zip(found) {
         let mut answer = match found {
-            Ok(partition) => read(call, partition.clone(), wanted, &mut round).await,
+            Ok(partition) => read(call, partition.clone(), wanted, isolation, &mut round).await,
             Err(code) => FetchedPartition::empty(wanted.key.partition, *code),
         };
-        answer.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
+        // For read_uncommitted the list is null, not empty.
+        answer.aborted_transactions = match isolation {
+            Isolation::Committed => answer.aborted_transactions.or(Some(Vec::new())),
+            Isolation::Uncommitted => None,
+        };
         round.add(answer, node(call.rooms().node_id()));
     }
     round
@@ -178,6 +184,7 @@ async fn read(
     call: &Call,
     partition: Permit<Read, PartitionRef>,
     wanted: &Wanted,
+    isolation: Isolation,
     round: &mut Round,
 ) -> FetchedPartition {
     let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
@@ -187,11 +194,14 @@ async fn read(
         max_bytes,
         leader_epoch: epoch(wanted.leader_epoch),
         at_least_one: round.bytes == 0,
+        isolation,
     };
     match call.rooms().log.read(request).await {
         Ok(read) => {
             round.is_due |= read.is_full;
-            if read.is_full && max_bytes == round.left {
+            round.skipped_bytes += read.skipped_bytes;
+            if (read.is_full && max_bytes == round.left) || round.skipped_bytes >= SKIPPED_BYTES_MAX {
+                round.is_due = true;
                 round.left = 0;
             }
             served(call.version, wanted.key.partition, &read)
@@ -203,8 +213,9 @@ async fn read(
 fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
     let mut partition = FetchedPartition::empty(index, ErrorCode::None);
     partition.high_watermark = read.high_watermark;
-    partition.last_stable_offset = read.high_watermark;
+    partition.last_stable_offset = read.last_stable;
     partition.log_start_offset = read.log_start;
+    partition.aborted_transactions = read.batches.last().and_then(aborted_entry).map(|entry| vec![entry]);
     for stored in &read.batches {
         let enveloped = envelope::for_kafka(&stored.bytes);
         let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
@@ -227,6 +238,15 @@ fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
         }
     }
     partition
+}
+
+/// The entry that makes a client drop an aborted batch. It begins at that batch, since the response may hold earlier,
+/// committed batches of the same producer.
+fn aborted_entry(stored: &StoredBatch) -> Option<(i64, i64)> {
+    if stored.kind != BatchKind::Aborted {
+        return None;
+    }
+    Some((BatchHeader::parse(&stored.bytes).ok()?.producer_id, stored.base_offset))
 }
 
 fn is_zstd(batch: &[u8]) -> bool {
@@ -257,7 +277,6 @@ mod tests {
     use wire::kafka::batch::BatchBuilder;
 
     use super::*;
-    use node_core::log::StoredBatch;
 
     #[test]
     fn a_fetch_that_is_redirected_to_the_same_node_waits() {
@@ -298,9 +317,11 @@ mod tests {
         let leader = Leader { node: None, epoch: 1 };
         let read = |from: usize| ReadResult {
             high_watermark: 3,
+            last_stable: 3,
             log_start: 0,
             leader,
             batches: batches[from..].to_vec(),
+            skipped_bytes: 0,
             is_full: false,
         };
         let answer = |version, from| {

@@ -2,14 +2,14 @@
 //! Invariant: a special position that is newer than the request's version is refused, never taken for a timestamp.
 use futures::future::join_all;
 use node_core::access::Describe;
-use node_core::log::OffsetSpec;
+use node_core::log::{Isolation, OffsetSpec};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use wire::kafka::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-use super::{NONE, epoch, partition_of};
+use super::{NONE, epoch, isolation, partition_of};
 use crate::Call;
 use crate::errors::Verb;
 
@@ -19,12 +19,14 @@ const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 const LEADER_EPOCH_FROM: i16 = 4;
 
 pub(crate) async fn answer(call: Call, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic))).await;
+    let isolation = isolation(request.isolation_level);
+    let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, isolation))).await;
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-async fn answer_topic(call: &Call, topic: ListOffsetsTopic) -> ListOffsetsTopicResponse {
-    let partitions = join_all(topic.partitions.iter().map(|asked| answer_partition(call, &topic, asked))).await;
+async fn answer_topic(call: &Call, topic: ListOffsetsTopic, isolation: Isolation) -> ListOffsetsTopicResponse {
+    let partitions =
+        join_all(topic.partitions.iter().map(|asked| answer_partition(call, &topic, asked, isolation))).await;
     ListOffsetsTopicResponse { name: topic.name.clone(), partitions, ..Default::default() }
 }
 
@@ -32,6 +34,7 @@ async fn answer_partition(
     call: &Call,
     topic: &ListOffsetsTopic,
     asked: &ListOffsetsPartition,
+    isolation: Isolation,
 ) -> ListOffsetsPartitionResponse {
     let mut answer = ListOffsetsPartitionResponse {
         partition_index: asked.partition_index,
@@ -40,7 +43,7 @@ async fn answer_partition(
         leader_epoch: NONE,
         ..Default::default()
     };
-    match find(call, topic, asked).await {
+    match find(call, topic, asked, isolation).await {
         Ok(found) => {
             answer.timestamp = found.timestamp;
             answer.offset = found.offset;
@@ -60,10 +63,12 @@ async fn find(
     call: &Call,
     topic: &ListOffsetsTopic,
     asked: &ListOffsetsPartition,
+    isolation: Isolation,
 ) -> Result<node_core::log::OffsetAt, ErrorCode> {
     let position = position(asked.timestamp, call.version)?;
     let partition = partition_of(call, Describe, &topic.name, asked.partition_index)?;
-    let found = call.rooms().log.list_offset(*partition, position, epoch(asked.current_leader_epoch)).await;
+    let leader_epoch = epoch(asked.current_leader_epoch);
+    let found = call.rooms().log.list_offset(*partition, position, leader_epoch, isolation).await;
     found.map_err(|error| Verb::Read.code(&error))
 }
 

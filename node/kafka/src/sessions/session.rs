@@ -69,19 +69,24 @@ struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sent {
     high_watermark: i64,
+    last_stable: i64,
     log_start: i64,
 }
 
 impl Sent {
     /// Matches no real offsets, so the next response lists the partition.
-    const NOTHING: Self = Self { high_watermark: -1, log_start: -1 };
+    const NOTHING: Self = Self { high_watermark: -1, last_stable: -1, log_start: -1 };
 
     /// An error is always sent, and so is the first response after it.
     fn of(answer: &FetchedPartition) -> Self {
         if answer.error != ErrorCode::None || answer.diverging_epoch.is_some() {
             return Self::NOTHING;
         }
-        Self { high_watermark: answer.high_watermark, log_start: answer.log_start_offset }
+        Self {
+            high_watermark: answer.high_watermark,
+            last_stable: answer.last_stable_offset,
+            log_start: answer.log_start_offset,
+        }
     }
 }
 

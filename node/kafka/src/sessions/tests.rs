@@ -262,3 +262,12 @@ async fn a_session_that_ends_during_a_read_returns_all_partitions() {
     assert_eq!(told.len(), 2);
     assert_eq!(kept(&sessions), (0, 0));
 }
+
+#[tokio::test]
+async fn a_new_last_stable_offset_is_news() {
+    let sessions = sessions(BOUNDS);
+    let id = begun(&sessions, &[0]);
+    let moved = |partition| FetchedPartition { last_stable_offset: 3, ..read(partition, 0, 5) };
+    assert_eq!(go_on(&sessions, &request(id, 1, &[]), moved).1, [0]);
+    assert!(go_on(&sessions, &request(id, 2, &[]), moved).1.is_empty());
+}
