@@ -15,6 +15,8 @@ use super::Call;
 use super::errors::KafkaError;
 
 mod acls;
+pub(super) mod add_offsets_to_txn;
+pub(super) mod add_partitions_to_txn;
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
 pub(super) mod alter_user_scram_credentials;
@@ -39,8 +41,10 @@ pub(super) mod describe_log_dirs;
 pub(super) mod describe_producers;
 pub(super) mod describe_quorum;
 pub(super) mod describe_topic_partitions;
+pub(super) mod describe_transactions;
 pub(super) mod describe_user_scram_credentials;
 pub(super) mod elect_leaders;
+pub(super) mod end_txn;
 pub(super) mod fetch;
 pub(super) mod find_coordinator;
 mod groups;
@@ -53,6 +57,7 @@ pub(super) mod list_config_resources;
 pub(super) mod list_groups;
 pub(super) mod list_offsets;
 pub(super) mod list_partition_reassignments;
+pub(super) mod list_transactions;
 mod loggers;
 pub(super) mod metadata;
 pub(super) mod offset_commit;
@@ -61,7 +66,10 @@ pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 pub(super) mod produce;
 pub(super) mod sync_group;
+mod transactions;
+pub(super) mod txn_offset_commit;
 pub(super) mod update_features;
+pub(super) mod write_txn_markers;
 
 /// Node, leader and epoch numbers that are unknown.
 pub(super) const NONE: i32 = -1;

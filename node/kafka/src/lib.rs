@@ -13,7 +13,7 @@ use model::controller::security::{Kind, Operation, Resource};
 use node_core::DoorContext;
 use node_core::access::{Access, Action, Caller, Guarded, Permit};
 use node_core::base::Base;
-use node_core::cluster::{Cluster, ListenerKind, TokenBucket};
+use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection, TokenBucket};
 use node_core::config::{ExtraListener, Limits};
 use node_core::groups::Groups;
 use node_core::listening::{Budget, ClientListener};
@@ -71,8 +71,8 @@ pub fn door(context: DoorContext) -> Task {
 pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let shared = Arc::new(Shared::new(rooms.clone(), budget));
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster };
-    let connection = |mut stream: Stream, registered| {
-        let client = Client::new(&shared.rooms, &mut stream);
+    let connection = |mut stream: Stream, registered: RegisteredConnection| {
+        let client = Client::new(&shared.rooms, &mut stream, registered.id());
         connection::serve(stream, registered, shared.clone(), Arc::new(client), stop.clone())
     };
     listening.serve(stop.clone(), connection).await;
@@ -99,6 +99,8 @@ impl Shared {
 
 /// The client at the other end of a connection.
 struct Client {
+    /// The number of the connection on this node.
+    connection: u64,
     /// The address that the client connected to, which the node advertises unless another is configured.
     via: SocketAddr,
     /// The listener that the client connected to, unless that is `listeners.kafka`.
@@ -117,10 +119,11 @@ struct Client {
 }
 
 impl Client {
-    fn new(rooms: &Rooms, stream: &mut Stream) -> Self {
+    fn new(rooms: &Rooms, stream: &mut Stream, connection: u64) -> Self {
         let via = stream.local_addr();
         let peer = stream.peer_addr();
         Self {
+            connection,
             via,
             extra_listener: stream.extra_listener(),
             peer,
@@ -156,6 +159,7 @@ impl Call {
         self.rooms().access.authorize(&self.caller, action, guarded).map_err(|forbidden| match forbidden.kind() {
             Kind::Topic => ErrorCode::TopicAuthorizationFailed,
             Kind::Group => ErrorCode::GroupAuthorizationFailed,
+            Kind::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
             _ => ErrorCode::ClusterAuthorizationFailed,
         })
     }

@@ -18,13 +18,14 @@ const PARTITIONS_MAX: usize = 10_000;
 /// clients wait before they retry.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 /// The answers whose cause may have passed by the next batch.
-const PASSING: [ErrorCode; 6] = [
+const PASSING: [ErrorCode; 7] = [
     ErrorCode::NotLeaderOrFollower,
     ErrorCode::NotEnoughReplicas,
     ErrorCode::KafkaStorageError,
     ErrorCode::RequestTimedOut,
     ErrorCode::UnknownTopicOrPartition,
     ErrorCode::UnknownTopicId,
+    ErrorCode::ConcurrentTransactions,
 ];
 
 /// A partition as a request names it, which may not exist. Two with one key only share a retriable answer.

@@ -1,13 +1,15 @@
-//! FindCoordinator (10): the node that leads a group's shard; several groups at once from version 4 on (KIP-699).
+//! FindCoordinator (10): the node that leads the shard of a group or of a transactional id; several at once from
+//! version 4 on (KIP-699).
 use futures::future::join_all;
+use model::NodeId;
 use model::controller::security::Resource;
-use node_core::access::Describe;
+use node_core::access::{Describe, TransactionalId};
 use wire::kafka::messages::find_coordinator::Coordinator;
 use wire::kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::groups::code;
-use super::{NONE, node};
+use super::{NONE, node, transactions};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -35,14 +37,11 @@ pub(crate) async fn answer(call: Call, request: FindCoordinatorRequest) -> FindC
 
 async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
     let found = match key_type {
-        GROUP => coordinator(call, &key).await,
-        // Final for every client; see init_producer_id.
-        TRANSACTION => {
-            Err(KafkaError::new(ErrorCode::TransactionalIdAuthorizationFailed, "transactions are not supported yet"))
-        }
+        GROUP => of_group(call, key.as_str()).await,
+        TRANSACTION => of_transaction(call, key.as_str()).await,
         _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("there are no coordinators of type {key_type}"))),
     };
-    match found {
+    match found.and_then(|found| address(call, found)) {
         Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Default::default() },
         Err(refusal) => Coordinator {
             key,
@@ -55,10 +54,18 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
     }
 }
 
-async fn coordinator(call: &Call, group: &Str) -> Result<(i32, Str, i32), KafkaError> {
-    call.authorize(Describe, Resource::group(group.as_str()))?;
-    let found = call.rooms().groups.coordinator(group.as_str()).await;
-    let found = found.map_err(|denied| KafkaError::new(code(&denied), denied.to_string()))?;
+async fn of_group(call: &Call, group: &str) -> Result<NodeId, KafkaError> {
+    call.authorize(Describe, Resource::group(group))?;
+    let found = call.rooms().groups.coordinator(group).await;
+    found.map_err(|denied| KafkaError::new(code(&denied), denied.to_string()))
+}
+
+async fn of_transaction(call: &Call, id: &str) -> Result<NodeId, KafkaError> {
+    let id = call.authorize(Describe, TransactionalId(id))?;
+    call.rooms().groups.transaction_coordinator(id).await.map_err(|error| transactions::refusal(call, &error))
+}
+
+fn address(call: &Call, found: NodeId) -> Result<(i32, Str, i32), KafkaError> {
     let (host, port, _) = call.endpoint(found).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     Ok((node(found), host.into(), port.into()))
 }

@@ -3,7 +3,7 @@ use model::PartitionIndex;
 use model::assign::Spot;
 use model::controller::security::Resource;
 use model::controller::{Image, Topic};
-use model::coordinator::{Code, Group, Migration, Who};
+use model::coordinator::{Code, Group, Migration, Offset, Who};
 use node_core::access::Describe;
 use node_core::groups::CoordinatorError;
 use wire::kafka::subscription::Partitions;
@@ -24,6 +24,15 @@ pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
         CoordinatorError::LongMemberId => ErrorCode::InvalidRequest,
         CoordinatorError::Level(_) => ErrorCode::UnsupportedVersion,
         CoordinatorError::Refused(code) => refusal(*code),
+    }
+}
+
+/// The code for a refusal to list what this node coordinates.
+pub(super) fn listing_code(denied: &CoordinatorError) -> ErrorCode {
+    match denied {
+        // This node has just lost the leadership of a shard. This code makes the client retry.
+        CoordinatorError::NotCoordinator => ErrorCode::CoordinatorLoadInProgress,
+        _ => code(denied),
     }
 }
 
@@ -64,6 +73,46 @@ pub(super) fn spots(image: &Image, named: Partitions) -> std::collections::BTree
 pub(super) fn spot(topic: &Topic, index: i32) -> Result<Spot, ErrorCode> {
     let partition = PartitionIndex(index);
     topic.partition(partition).map(|_| Spot { topic: topic.id, partition }).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+/// The node's `offsets.metadata.max.bytes`.
+pub(super) fn metadata_max(call: &Call) -> usize {
+    let image = call.rooms().image();
+    let value = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
+    value.unwrap_or(usize::MAX)
+}
+
+/// One partition of a request that commits offsets.
+pub(super) struct SentOffset<'a> {
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) leader_epoch: i32,
+    pub(super) metadata: Option<&'a Str>,
+}
+
+impl SentOffset<'_> {
+    /// Adds the offset to `offsets` if it is valid. Returns the partition's error code.
+    pub(super) fn collect(
+        &self,
+        topic: Result<&Topic, ErrorCode>,
+        metadata_max: usize,
+        offsets: &mut Vec<(Spot, Offset)>,
+    ) -> i16 {
+        let checked = topic.and_then(|topic| self.check(topic, metadata_max));
+        checked.map(|offset| offsets.push(offset)).err().map_or(0, ErrorCode::code)
+    }
+
+    fn check(&self, topic: &Topic, metadata_max: usize) -> Result<(Spot, Offset), ErrorCode> {
+        let spot = spot(topic, self.partition)?;
+        let metadata = self.metadata.map(ToString::to_string).unwrap_or_default();
+        // Kafka counts the characters of a Java string, whatever the setting's name says.
+        if metadata.encode_utf16().count() > metadata_max {
+            return Err(ErrorCode::OffsetMetadataTooLarge);
+        }
+        let Self { offset, leader_epoch, .. } = *self;
+        let name = topic.name.clone();
+        Ok((spot, Offset { offset, leader_epoch, metadata, retention_ms: None, committed_ms: 0, name }))
+    }
 }
 
 /// Reads a group that the client may describe.

@@ -1,33 +1,48 @@
-//! InitProducerId (22): ids for idempotent producers.
-//! A transactional id is refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED: the one code that every client treats as
-//! final; codes that say "later" would make clients without transactions support wait for ever.
-use node_core::access::IdempotentWrite;
+//! InitProducerId (22): ids for idempotent producers, and the next epoch of a transactional id.
+//! Two-phase commit (KIP-939) is refused as by a Kafka that has it turned off.
+use model::transaction::ProducerEpoch;
+use node_core::access::{IdempotentWrite, TransactionalId, Write};
+use node_core::groups::InitProducer;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
+use super::transactions::code;
 use crate::Call;
 
+const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: -1, epoch: -1 };
+
 pub(crate) async fn answer(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let refused = |code: ErrorCode| InitProducerIdResponse {
-        error_code: code.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
+    let given = match &request.transactional_id {
+        Some(id) => transactional(&call, id.as_str(), &request).await,
+        None => idempotent(&call).await,
     };
-    match request.transactional_id {
-        Some(id) if id.is_empty() => return refused(ErrorCode::InvalidRequest),
-        Some(_) => return refused(ErrorCode::TransactionalIdAuthorizationFailed),
-        None => {}
+    let ProducerEpoch { id: producer_id, epoch: producer_epoch } = given.unwrap_or(NO_PRODUCER);
+    let error_code = given.err().map_or(0, ErrorCode::code);
+    InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() }
+}
+
+async fn idempotent(call: &Call) -> Result<ProducerEpoch, ErrorCode> {
+    let cluster = call.authorize(IdempotentWrite, call.rooms().cluster.clone())?;
+    // Clients retry this code here; REQUEST_TIMED_OUT is final for librdkafka.
+    let (id, epoch) = cluster.producer_id().await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+    Ok(ProducerEpoch { id, epoch })
+}
+
+async fn transactional(call: &Call, id: &str, request: &InitProducerIdRequest) -> Result<ProducerEpoch, ErrorCode> {
+    let id = call.authorize(Write, TransactionalId(id))?;
+    if request.enable2_pc {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    let cluster = match call.authorize(IdempotentWrite, call.rooms().cluster.clone()) {
-        Ok(cluster) => cluster,
-        Err(code) => return refused(code),
+    if request.keep_prepared_txn {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let current = match (request.producer_id, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(ProducerEpoch { id, epoch }),
     };
-    match cluster.producer_id().await {
-        Ok((producer_id, producer_epoch)) => {
-            InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
-        }
-        // Clients retry this code here; REQUEST_TIMED_OUT is final for librdkafka.
-        Err(_) => refused(ErrorCode::CoordinatorLoadInProgress),
-    }
+
+    let timeout_ms = request.transaction_timeout_ms;
+    let init = InitProducer { id, timeout_ms, current, connection: call.client.connection };
+    call.rooms().groups.init_producer(init).await.map_err(|error| code(call, &error))
 }

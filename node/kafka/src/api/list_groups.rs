@@ -1,12 +1,11 @@
 //! ListGroups (16): the groups that this node coordinates, by state (KIP-518) and type (KIP-848) if asked.
 use model::controller::security::Resource;
 use model::coordinator::{CoordinatorMachine, Kind};
-use node_core::groups::CoordinatorError;
+use wire::kafka::Str;
 use wire::kafka::messages::list_groups::ListedGroup;
 use wire::kafka::messages::{ListGroupsRequest, ListGroupsResponse};
-use wire::kafka::{ErrorCode, Str};
 
-use super::groups::code;
+use super::groups::listing_code;
 use crate::Call;
 
 pub(crate) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -26,14 +25,8 @@ pub(crate) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroups
                 |group: &ListedGroup| sees_all || call.may_describe(Resource::group(group.group_id.as_str()));
             ListGroupsResponse { groups: shards.into_iter().flatten().filter(is_shown).collect(), ..Default::default() }
         }
-        // This node has just lost the leadership of a shard. This code makes the client retry.
-        Err(CoordinatorError::NotCoordinator) => failed(ErrorCode::CoordinatorLoadInProgress),
-        Err(denied) => failed(code(&denied)),
+        Err(denied) => ListGroupsResponse { error_code: listing_code(&denied).code(), ..Default::default() },
     }
-}
-
-fn failed(code: ErrorCode) -> ListGroupsResponse {
-    ListGroupsResponse { error_code: code.code(), ..Default::default() }
 }
 
 fn listed(id: &str, group: &Kind) -> ListedGroup {

@@ -10,7 +10,7 @@ use wire::kafka::messages::offset_commit::{
 use wire::kafka::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::groups::{code, refusal, spot};
+use super::groups::{SentOffset, code, metadata_max, refusal};
 use super::topic;
 use crate::Call;
 
@@ -32,8 +32,7 @@ pub(crate) async fn answer(call: Call, request: OffsetCommitRequest) -> OffsetCo
     let instance = instance.map(|instance| instance.to_string());
     let who = Who { group: request.group_id.to_string(), member, instance, generation };
     let image = call.rooms().image();
-    let metadata_max = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
-    let metadata_max = metadata_max.unwrap_or(usize::MAX);
+    let metadata_max = metadata_max(&call);
     let mut offsets = Vec::new();
     let may_commit = call.authorize(Read, &who).map(drop);
     let check = |asked| check(may_commit.and_then(|()| find(&call, &image, asked)), asked, metadata_max, &mut offsets);
@@ -64,9 +63,13 @@ fn check(
     offsets: &mut Vec<(Spot, Offset)>,
 ) -> OffsetCommitResponseTopic {
     let mut partition = |partition: &OffsetCommitRequestPartition| {
-        let offset = found.and_then(|topic| offset(topic, partition, metadata_max));
-        let error_code = offset.as_ref().err().map_or(0, |code| code.code());
-        offsets.extend(offset);
+        let sent = SentOffset {
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata.as_ref(),
+        };
+        let error_code = sent.collect(found, metadata_max, offsets);
         OffsetCommitResponsePartition { partition_index: partition.partition_index, error_code, ..Default::default() }
     };
     OffsetCommitResponseTopic {
@@ -75,22 +78,6 @@ fn check(
         topic_id: asked.topic_id,
         ..Default::default()
     }
-}
-
-fn offset(
-    topic: &Topic,
-    asked: &OffsetCommitRequestPartition,
-    metadata_max: usize,
-) -> Result<(Spot, Offset), ErrorCode> {
-    let spot = spot(topic, asked.partition_index)?;
-    let metadata = asked.committed_metadata.as_ref().map(ToString::to_string).unwrap_or_default();
-    // Kafka counts the characters of a Java string, whatever the setting's name says.
-    if metadata.encode_utf16().count() > metadata_max {
-        return Err(ErrorCode::OffsetMetadataTooLarge);
-    }
-    let offset = asked.committed_offset;
-    let leader_epoch = asked.committed_leader_epoch;
-    Ok((spot, Offset { offset, leader_epoch, metadata, retention_ms: None, committed_ms: 0, name: topic.name.clone() }))
 }
 
 async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {

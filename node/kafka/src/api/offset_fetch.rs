@@ -1,8 +1,9 @@
 //! OffsetFetch (9): what was committed, of some partitions or all; of several groups from version 8 on (KIP-709), by
 //! topic ids from version 10 on. Reads behind a proof of leadership, so that what was committed before is seen.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use model::assign::Spot;
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::{Group, Kind, Offset};
@@ -14,7 +15,7 @@ use wire::kafka::messages::offset_fetch::{
 use wire::kafka::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::groups::{self, spot};
+use super::groups::{code, spot};
 use super::{NONE, topic, uuid};
 use crate::Call;
 
@@ -26,8 +27,9 @@ const ERROR_FROM: i16 = 2;
 const IDS_FROM: i16 = 10;
 
 pub(crate) async fn answer(call: Call, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let require_stable = request.require_stable;
     if call.version >= GROUPS_FROM {
-        let groups = join_all(request.groups.into_iter().map(|group| fetch(&call, group))).await;
+        let groups = join_all(request.groups.into_iter().map(|group| fetch(&call, group, require_stable))).await;
         return OffsetFetchResponse { groups, ..Default::default() };
     }
     let named = |asked: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
@@ -37,7 +39,7 @@ pub(crate) async fn answer(call: Call, request: OffsetFetchRequest) -> OffsetFet
     };
     let topics: Option<Vec<_>> = request.topics.map(|topics| topics.into_iter().map(named).collect());
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    plain(&call, fetch(&call, group).await)
+    plain(&call, fetch(&call, group, require_stable).await)
 }
 
 /// The response of the versions that know one group.
@@ -61,16 +63,44 @@ fn plain(call: &Call, fetched: OffsetFetchResponseGroup) -> OffsetFetchResponse 
     OffsetFetchResponse { topics, error_code, ..Default::default() }
 }
 
-async fn fetch(call: &Call, asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+/// The offsets of a group, as a request sees them.
+#[derive(Clone, Copy)]
+struct Offsets<'a> {
+    group: Option<&'a Group>,
+    /// The partitions whose offset a transaction may still replace, if the client wants to wait for that (KIP-447).
+    unstable: Option<&'a BTreeSet<Spot>>,
+}
+
+impl Offsets<'_> {
+    fn of(self, spot: &Spot) -> OffsetFetchResponsePartitions {
+        if self.unstable.is_some_and(|unstable| unstable.contains(spot)) {
+            return refused(spot.partition.0, ErrorCode::UnstableOffsetCommit);
+        }
+        partition(spot.partition.0, self.group.and_then(|group| group.offsets.get(spot)))
+    }
+}
+
+async fn read(
+    call: &Call,
+    asked: &OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
+    let id = asked.group_id.as_str();
+    call.authorize(Describe, Resource::group(id))?;
     let image = call.rooms().image();
-    let read = |group: Option<&Group>| {
-        may_read(group, &asked)?;
+    let read = |group: Option<&Group>, pending: &BTreeSet<Spot>| {
+        may_read(group, asked)?;
+        let offsets = Offsets { group, unstable: require_stable.then_some(pending) };
         Ok(match &asked.topics {
-            Some(topics) => topics.iter().map(|topic| some(call, &image, group, topic)).collect(),
-            None => all(call, &image, group),
+            Some(topics) => topics.iter().map(|topic| some(call, &image, offsets, topic)).collect(),
+            None => all(call, &image, offsets),
         })
     };
-    match groups::read(call, &asked.group_id, read).await.and_then(|read| read) {
+    call.rooms().groups.read_group_with_pending(id, read).await.map_err(|denied| code(&denied))?
+}
+
+async fn fetch(call: &Call, asked: OffsetFetchRequestGroup, require_stable: bool) -> OffsetFetchResponseGroup {
+    match read(call, &asked, require_stable).await {
         Ok(topics) => OffsetFetchResponseGroup { group_id: asked.group_id, topics, ..Default::default() },
         // Some clients (aiokafka, sarama) look at the partitions only: "nothing is committed" would make them skip
         // their backlog.
@@ -100,7 +130,7 @@ fn may_read(group: Option<&Group>, asked: &OffsetFetchRequestGroup) -> Result<()
 fn some(
     call: &Call,
     image: &Image,
-    group: Option<&Group>,
+    offsets: Offsets<'_>,
     asked: &OffsetFetchRequestTopics,
 ) -> OffsetFetchResponseTopics {
     let by_id = call.version >= IDS_FROM;
@@ -114,19 +144,19 @@ fn some(
         Err(ErrorCode::UnknownTopicOrPartition) => return nothing(asked.clone(), ErrorCode::None),
         Err(code) => return nothing(asked.clone(), code),
     };
-    let offset = |index: i32| spot(&found, index).ok().and_then(|spot| group?.offsets.get(&spot));
+    let offset = |index: &i32| spot(&found, *index).map_or_else(|_| partition(*index, None), |spot| offsets.of(&spot));
     OffsetFetchResponseTopics {
         name: asked.name.clone(),
         topic_id: asked.topic_id,
-        partitions: asked.partition_indexes.iter().map(|index| partition(*index, offset(*index))).collect(),
+        partitions: asked.partition_indexes.iter().map(offset).collect(),
         ..Default::default()
     }
 }
 
-fn all(call: &Call, image: &Image, group: Option<&Group>) -> Vec<OffsetFetchResponseTopics> {
+fn all(call: &Call, image: &Image, offsets: Offsets<'_>) -> Vec<OffsetFetchResponseTopics> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
-    for (spot, offset) in group.iter().flat_map(|group| &group.offsets) {
-        topics.entry(spot.topic).or_default().push(partition(spot.partition.0, Some(offset)));
+    for spot in offsets.group.iter().flat_map(|group| group.offsets.keys()) {
+        topics.entry(spot.topic).or_default().push(offsets.of(spot));
     }
     let answer = |(id, partitions)| {
         let topic = image.topic_by_id(id).filter(|topic| call.may_describe(Resource::topic(&topic.name)))?;
@@ -137,13 +167,16 @@ fn all(call: &Call, image: &Image, group: Option<&Group>) -> Vec<OffsetFetchResp
 }
 
 fn nothing(asked: OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {
-    let partition = |index| OffsetFetchResponsePartitions { error_code: code.code(), ..partition(index, None) };
     OffsetFetchResponseTopics {
-        partitions: asked.partition_indexes.iter().copied().map(partition).collect(),
+        partitions: asked.partition_indexes.iter().map(|index| refused(*index, code)).collect(),
         name: asked.name,
         topic_id: asked.topic_id,
         ..Default::default()
     }
+}
+
+fn refused(index: i32, code: ErrorCode) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions { error_code: code.code(), ..partition(index, None) }
 }
 
 fn partition(partition_index: i32, committed: Option<&Offset>) -> OffsetFetchResponsePartitions {

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::{self, Image};
-use node_core::access::{Permit, Write};
+use node_core::access::{Permit, TransactionalId, Write};
 use node_core::base::{Error as BaseError, Leader};
+use node_core::groups::{TransactionError, TransactionalProduce};
 use node_core::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wire::kafka::messages::produce::{
@@ -19,7 +20,7 @@ use wire::kafka::messages::produce::{
 use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::{endpoints, node, topic};
+use super::{endpoints, node, topic, transactions};
 use crate::Call;
 use crate::answer::{Answer, Error};
 use crate::errors::{KafkaError, Verb};
@@ -42,7 +43,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
     let acks = request.acks;
     let image = call.rooms().image();
-    let refused = refusal_of_all(&request);
+    let transaction = check_request(&call, &request);
     let timeout = patience(acks, request.timeout_ms);
     let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
@@ -50,7 +51,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     }
 
     let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
-        if let Some(refusal) = &refused {
+        if let Err(refusal) = &transaction {
             return Err(refusal.clone().into());
         }
         let topic = find(&call, &image, asked)?;
@@ -65,12 +66,12 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
 
-    let topics = append_all(&call, admitted);
+    let topics = append_all(&call, admitted, transaction.ok().flatten());
     Ok(Box::pin(async move {
         // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
         let mut answered = Vec::with_capacity(topics.len());
         for topic in topics {
-            answered.push(answer_topic(topic).await);
+            answered.push(answer_topic(&call, topic).await);
         }
         if acks == 0 {
             let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
@@ -82,11 +83,23 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     }))
 }
 
-fn append_all(call: &Call, topics: Vec<Topic<Admitted>>) -> Vec<Topic<Pending>> {
+/// The transaction is dropped here, which starts the verification of its new partitions.
+fn append_all(
+    call: &Call,
+    topics: Vec<Topic<Admitted>>,
+    mut transaction: Option<TransactionalProduce>,
+) -> Vec<Topic<Pending>> {
+    let mut queue = |request: AppendRequest| -> Pending {
+        match &mut transaction {
+            Some(transaction) => {
+                transaction.try_append(request).map(Queued::Transactional).map_err(|error| failure(call, error))
+            }
+            None => Ok(Queued::Plain(call.rooms().log.try_append(request)?)),
+        }
+    };
     let mut refusals = call.client.refusals.lock();
     refusals.make_room();
-    let mut append =
-        |key, admitted: Admitted| refusals.unless_behind(key, || Ok(call.rooms().log.try_append(admitted?)?));
+    let mut append = |key, admitted: Admitted| refusals.unless_behind(key, || queue(admitted?));
     topics.into_iter().map(|topic| topic.map(&mut append)).collect()
 }
 
@@ -114,14 +127,22 @@ fn patience(acks: i16, timeout_ms: i32) -> Duration {
     }
 }
 
-/// The refusal of the whole request, if any. The response repeats it for each partition.
-fn refusal_of_all(request: &ProduceRequest) -> Option<KafkaError> {
+/// The request's transaction, if it names one. The response repeats a refusal for each partition.
+fn check_request(call: &Call, request: &ProduceRequest) -> Result<Option<TransactionalProduce>, KafkaError> {
     if !(-1..=1).contains(&request.acks) {
-        return Some(KafkaError::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
+        return Err(KafkaError::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
     }
-    // Final for every client; see init_producer_id.
-    let words = "transactions are not supported yet";
-    request.transactional_id.as_ref().map(|_| KafkaError::new(ErrorCode::TransactionalIdAuthorizationFailed, words))
+    let Some(id) = &request.transactional_id else { return Ok(None) };
+    let id = call.authorize(Write, TransactionalId(id.as_str()))?;
+    let transaction = call.rooms().groups.transactional_produce(id, transactions::is_v2(call));
+    transaction.map(Some).map_err(|error| transactions::refusal(call, &error))
+}
+
+fn failure(call: &Call, error: TransactionError) -> Failure {
+    match error {
+        TransactionError::Log(error) => error.into(),
+        other => transactions::refusal(call, &other).into(),
+    }
 }
 
 impl From<KafkaError> for Failure {
@@ -157,8 +178,13 @@ impl From<ProduceError> for Failure {
 type Outcome = Result<AppendResult, Failure>;
 
 type Admitted = Result<AppendRequest, Failure>;
+type Pending = Result<Queued, Failure>;
+
 /// An append on its way.
-type Pending = Result<BoxFuture<'static, Result<AppendResult, BaseError>>, Failure>;
+enum Queued {
+    Plain(BoxFuture<'static, Result<AppendResult, BaseError>>),
+    Transactional(BoxFuture<'static, Result<AppendResult, TransactionError>>),
+}
 
 /// One topic of a request, with the state `P` of each partition's append.
 struct Topic<P> {
@@ -194,16 +220,19 @@ fn leave_frame(batches: Vec<&mut Bytes>, frame_bytes: usize) {
     }
 }
 
-async fn answer_topic(topic: Topic<Pending>) -> Topic<Outcome> {
+async fn answer_topic(call: &Call, topic: Topic<Pending>) -> Topic<Outcome> {
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for (index, pending) in topic.partitions {
-        partitions.push((index, outcome(pending).await));
+        partitions.push((index, outcome(call, pending).await));
     }
     Topic { name: topic.name, id: topic.id, partitions }
 }
 
-async fn outcome(pending: Pending) -> Outcome {
-    Ok(pending?.await?)
+async fn outcome(call: &Call, pending: Pending) -> Outcome {
+    match pending? {
+        Queued::Plain(append) => Ok(append.await?),
+        Queued::Transactional(append) => append.await.map_err(|error| failure(call, error)),
+    }
 }
 
 fn find<'a>(
