@@ -63,11 +63,6 @@ impl Handle {
         self.local.raft().partition(read).ok_or(CallError::Retry)
     }
 
-    /// Whether some offsets may be markers or aborted records, which only a read of the log tells from messages.
-    fn has_transactions(&self) -> bool {
-        self.machine(PartitionMachine::has_transactions) == Ok(true)
-    }
-
     /// A deposed leader may be behind, so what it knows must not end a client's work.
     async fn confirm(&self) -> Result<()> {
         if self.is_confirmed().await { Ok(()) } else { Err(CallError::Retry) }
@@ -231,7 +226,8 @@ impl Cursors {
         let first_ms = self.0.log.timestamp_at(&handle.local, usage.view.start).await.unwrap_or_default();
         let keys = if usage.keys.is_some() { usage.keys } else { self.subject_total(handle, usage.view).await };
         let last_ms = Some(newest_ms).filter(|ms| *ms >= 0);
-        Ok(Usage { keys, first_ms, last_ms, has_transactions: handle.has_transactions(), ..usage })
+        let has_transactions = handle.machine(PartitionMachine::has_transactions)?;
+        Ok(Usage { keys, first_ms, last_ms, has_transactions, ..usage })
     }
 
     async fn trim_here(&self, handle: &Handle, trim: TrimRequest) -> Result<Outcome> {

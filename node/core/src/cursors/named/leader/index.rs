@@ -48,7 +48,9 @@ impl Cursors {
         backwards: bool,
     ) -> Result<Matches> {
         let mut query = Query { patterns: patterns.into(), span, wanted: count.clamp(1, WANTED_MAX), backwards };
-        if query.matches_all() && !handle.has_transactions() {
+        // Only a read of the log tells markers and aborted records from messages.
+        let is_plain = handle.machine(|machine| machine.markers_end() <= query.span.start.max(machine.log_start()))?;
+        if query.matches_all() && is_plain {
             let offsets = handle.machine(|machine| query.take_present(machine, count))?;
             return Ok(Matches { offsets, rest: query.span });
         }

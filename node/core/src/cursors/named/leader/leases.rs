@@ -133,7 +133,7 @@ impl Cursors {
 
         loop {
             let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
-            let ranges = handle.named(which, |cursor, machine| {
+            let ranges: Vec<(i64, i64)> = handle.named(which, |cursor, machine| {
                 let is_enough = cursor.unread_before(filtered, machine.stream(), machine.stable_extent()) > wanted;
                 let within = Extent { start: filtered.max(machine.log_start()), next: end };
                 if is_enough { Vec::new() } else { cursor.unread(within).take(PAGE_MAX).collect() }

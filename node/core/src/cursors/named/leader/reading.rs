@@ -228,7 +228,7 @@ impl Cursors {
             };
             let (extent, before) =
                 handle.machine(|machine| (machine.stable_extent(), present(machine, machine.last_stable_offset())))?;
-            if before == 0 || (patterns.is_empty() && !handle.has_transactions()) {
+            if before == 0 || (patterns.is_empty() && !handle.machine(PartitionMachine::has_transactions)?) {
                 return Ok(before);
             }
 
