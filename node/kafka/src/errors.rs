@@ -46,6 +46,7 @@ impl From<InvalidBatch> for KafkaError {
             InvalidBatch::Format(error) => Self::new(format_code(&error), message),
             InvalidBatch::BatchCount(_) | InvalidBatch::Control => Self::new(ErrorCode::InvalidRecord, message),
             InvalidBatch::Transactional => Self::new(ErrorCode::InvalidTxnState, message),
+            InvalidBatch::Kind(_) => Self::new(ErrorCode::InvalidRecord, message),
             InvalidBatch::Zstd => Self::new(ErrorCode::UnsupportedCompressionType, message),
             InvalidBatch::LogAppendTime => Self::new(ErrorCode::InvalidTimestamp, message),
             InvalidBatch::Untimely { records, .. } => {

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use model::controller::topology::KindRefusal;
 use wire::compression::Compression;
 use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
 use wire::kafka::frame::MAX_FRAME_BYTES;
@@ -41,6 +42,9 @@ pub enum InvalidBatch {
     Untimely { now_ms: i64, records: Vec<i32> },
     #[error("the topic is compacted, so a record needs a key")]
     Keyless { records: Vec<i32> },
+    /// The batch is transactional, and its topic is a stream's own.
+    #[error(transparent)]
+    Kind(KindRefusal),
 }
 
 /// Validates the batches of one request, and limits how many bytes they may decompress to.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
 use wire::compression::Compression;
-use wire::kafka::batch::BatchBuilder;
+use wire::kafka::batch::{BatchBuilder, BatchHeader};
 use wire::kafka::partitioner::partition_of_key;
 
 use super::admission::{BatchValidator, InvalidBatch};
@@ -84,6 +84,9 @@ impl Log {
 
         let rules = self.0.rules.rules(image, &topic, self.node_id());
         let batch = admission.check(records, rules, self.0.access.only_user_id(writer))?;
+        if BatchHeader::parse(&batch).is_ok_and(|header| header.is_transactional()) {
+            image.check_transactional(&topic).map_err(InvalidBatch::Kind)?;
+        }
         Ok(AppendRequest { partition, batches: vec![batch], begin: None, timeout })
     }
 
