@@ -1,6 +1,6 @@
 //! The broker's errors in Kafka's codes: one mapping for every API.
 //! Never: invents a code that a Kafka broker would not give for the same cause.
-use model::machine::AppendError;
+use model::machine::{AppendError, TransactionRefusal};
 use node_core::base::Error;
 use node_core::log::InvalidBatch;
 use wire::kafka::{BatchError, ErrorCode, Str, batch};
@@ -117,6 +117,11 @@ fn append_code(error: AppendError) -> ErrorCode {
         AppendError::Transactional => ErrorCode::InvalidTxnState,
         AppendError::OffsetsExhausted => ErrorCode::KafkaStorageError,
         AppendError::Id(_) => ErrorCode::InvalidRecord,
+        AppendError::Transaction(refusal) => match refusal {
+            TransactionRefusal::NotOpen | TransactionRefusal::PlainBatch => ErrorCode::InvalidTxnState,
+            TransactionRefusal::Unfinished | TransactionRefusal::TooMany => ErrorCode::NotEnoughReplicas,
+            TransactionRefusal::OwnStream => ErrorCode::InvalidRecord,
+        },
         AppendError::QueueFull | AppendError::EarlyLetter => ErrorCode::NotEnoughReplicas,
     }
 }

@@ -39,6 +39,10 @@ const GROUP_APIS: &[ApiKey] = &[
     ApiKey::ConsumerGroupDescribe,
 ];
 
+fn is_tested_elsewhere(key: ApiKey) -> bool {
+    [GROUP_APIS, crate::kafka::login::APIS, crate::kafka::transactions::APIS].iter().any(|apis| apis.contains(&key))
+}
+
 fn name() -> Str {
     Str::from_static(TOPIC)
 }
@@ -299,10 +303,8 @@ async fn every_version_can_carry_its_refusal() {
     crate::kafka::login::secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
 
     let needs_nothing = [ApiKey::ApiVersions, ApiKey::DescribeCluster];
-    let is_tested =
-        |key| !GROUP_APIS.contains(key) && !crate::kafka::login::APIS.contains(key) && !needs_nothing.contains(key);
     let mut served = Vec::new();
-    for api in versions::APIS.iter().filter(|api| is_tested(&api.key)) {
+    for api in versions::APIS.iter().filter(|api| !is_tested_elsewhere(api.key) && !needs_nothing.contains(&api.key)) {
         for version in api.min..=api.max {
             let response = client.call_any(api.key, version, &request(api, version, id, &mut 1)).await;
             let codes = codes(&response);
@@ -322,10 +324,7 @@ async fn every_version_of_every_api_answers_without_error() {
     let id = node.topic(TOPIC, 2).await;
     let mut client = node.client().await;
     let mut made = 0;
-    for api in versions::APIS
-        .iter()
-        .filter(|api| !GROUP_APIS.contains(&api.key) && !crate::kafka::login::APIS.contains(&api.key))
-    {
+    for api in versions::APIS.iter().filter(|api| !is_tested_elsewhere(api.key)) {
         for version in api.min..=api.max {
             let request = request(api, version, id, &mut made);
             let response = client.call_any(api.key, version, &request).await;

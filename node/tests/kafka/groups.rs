@@ -424,10 +424,8 @@ async fn bad_requests_have_kafkas_codes() {
     assert_eq!(commits(&mut client, 9, &request).await, ErrorCode::UnknownTopicOrPartition.code());
     let unknown = commit(Some(&member), 10, 1, Uuid::ONE);
     assert_eq!(commits(&mut client, 10, &unknown).await, ErrorCode::UnknownTopicId.code());
-    for (key_type, expected) in [(1, ErrorCode::TransactionalIdAuthorizationFailed), (9, ErrorCode::InvalidRequest)] {
-        let request = FindCoordinatorRequest { key_type, coordinator_keys: vec![GROUP], ..Default::default() };
-        assert_eq!(client.call(6, &request).await.coordinators[0].error_code, expected.code());
-    }
+    let request = FindCoordinatorRequest { key_type: 9, coordinator_keys: vec![GROUP], ..Default::default() };
+    assert_eq!(client.call(6, &request).await.coordinators[0].error_code, ErrorCode::InvalidRequest.code());
 }
 
 /// Together these ids would be more than a coordinator could read after a restart.

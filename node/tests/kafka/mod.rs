@@ -15,3 +15,4 @@ mod migration;
 mod produce;
 mod reassign;
 mod three;
+mod transactions;

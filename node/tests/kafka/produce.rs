@@ -83,11 +83,6 @@ async fn a_refused_produce_has_the_error_code_of_its_cause() {
         ("magic 1", produce("t", 0, damaged(16, 1)), ErrorCode::InvalidRecord),
         ("magic 3", produce("t", 0, damaged(16, 3)), ErrorCode::CorruptMessage),
         ("nothing", produce("t", 0, Bytes::new()), ErrorCode::InvalidRecord),
-        (
-            "a transaction",
-            ProduceRequest { transactional_id: Some(Str::from_static("x")), ..produce("t", 0, good.clone()) },
-            ErrorCode::TransactionalIdAuthorizationFailed,
-        ),
     ] {
         assert_eq!(code(&mut client, 9, &request).await, Some(expected), "{what}");
     }
@@ -139,22 +134,6 @@ async fn an_idempotent_producer_is_deduplicated_and_kept_in_order() {
     assert_eq!(code(&mut client, 9, &batch(1, 0)).await, Some(ErrorCode::None));
     assert_eq!(code(&mut client, 9, &batch(0, 3)).await, Some(ErrorCode::InvalidProducerEpoch));
     assert_eq!(end_offset(&mut client, "t").await, 4);
-}
-
-#[tokio::test]
-async fn transactions_are_refused_for_good() {
-    let node = start().await;
-    node.topic("t", 1).await;
-    let mut client = node.client().await;
-    let ask = |id: &'static str| InitProducerIdRequest {
-        transactional_id: Some(Str::from_static(id)),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
-    let refused = client.call(4, &ask("tx")).await;
-    assert_eq!(refused.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
-    assert_eq!(client.call(4, &ask("")).await.error_code, ErrorCode::InvalidRequest.code());
 }
 
 #[tokio::test]

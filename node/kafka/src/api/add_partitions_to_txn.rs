@@ -44,6 +44,9 @@ pub(crate) async fn answer(call: Call, request: AddPartitionsToTxnRequest) -> Ad
 fn find(call: &Call, name: &Str, index: i32) -> Found {
     let image = call.rooms().image();
     let topic = topic(call, Write, &image, name, Uuid::ZERO)?;
+    if topic.is_internal() {
+        return Err(ErrorCode::InvalidTopic);
+    }
     if let Err(refusal) = image.check_transactional(&topic) {
         // The response has no field for the words.
         tracing::debug!(peer = %call.client.peer, %refusal, "a partition is not added to a transaction");

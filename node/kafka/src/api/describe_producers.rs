@@ -1,4 +1,5 @@
-//! DescribeProducers (61): the idempotent producers that a partition remembers, as its leader has them (KIP-664).
+//! DescribeProducers (61): the producers that a partition remembers and their open transactions, as its leader has
+//! them (KIP-664).
 use node_core::access::Read;
 use wire::kafka::Str;
 use wire::kafka::messages::describe_producers::{PartitionResponse, ProducerState, TopicRequest, TopicResponse};

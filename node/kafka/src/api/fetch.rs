@@ -311,7 +311,14 @@ mod tests {
             let mut builder = BatchBuilder::new(compression);
             builder.push(1, None, Some(&[7; 1_000]));
             let bytes = builder.build().expect("a valid batch");
-            StoredBatch { base_offset, next_offset: base_offset + 1, leader_epoch: 1, bytes, horizon_ms: -1 }
+            StoredBatch {
+                base_offset,
+                next_offset: base_offset + 1,
+                leader_epoch: 1,
+                bytes,
+                horizon_ms: -1,
+                kind: BatchKind::Data,
+            }
         };
         let batches = [batch(0, Compression::Gzip), batch(1, Compression::Zstd), batch(2, Compression::Gzip)];
         let leader = Leader { node: None, epoch: 1 };

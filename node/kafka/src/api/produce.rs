@@ -49,12 +49,18 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
     }
+    if request.transactional_id.is_some() {
+        admission = admission.with_transactions();
+    }
 
-    let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
-        if let Err(refusal) = &transaction {
-            return Err(refusal.clone().into());
-        }
+    let admit = |asked: &TopicProduceData, data: PartitionProduceData| -> Admitted {
+        let transaction = transaction.as_ref().map_err(KafkaError::clone)?;
         let topic = find(&call, &image, asked)?;
+        if transaction.is_some()
+            && let Err(refusal) = image.check_transactional(&topic)
+        {
+            return Err(KafkaError::new(ErrorCode::InvalidRecord, refusal.to_string()).into());
+        }
         let records = data.records.unwrap_or_default();
         let request =
             log::ProduceRequest { image: &image, topic, writer: &call.caller, partition: data.index, records, timeout };

@@ -57,7 +57,6 @@ fn in_version(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
         (ConcurrentTransactions, Produce, ..12)
         | (CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator, Produce, _) => NotEnoughReplicas,
         (ConcurrentTransactions, TxnOffsetCommit, _) => CoordinatorLoadInProgress,
-        (StaleMemberEpoch, TxnOffsetCommit, _) => IllegalGeneration,
         _ => code,
     }
 }

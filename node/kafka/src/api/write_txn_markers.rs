@@ -1,7 +1,8 @@
 //! WriteTxnMarkers (27), which `kafka-transactions.sh abort` sends to a partition's leader (KIP-664).
 //! It aborts the whole transaction that is open there. Never commits: only a transaction's producer may.
+use model::PartitionIndex;
 use model::transaction::ProducerEpoch;
-use node_core::access::Describe;
+use node_core::base::PartitionRef;
 use node_core::groups::NotAborted;
 use wire::kafka::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -9,7 +10,6 @@ use wire::kafka::messages::write_txn_markers::{
 use wire::kafka::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::partition_of;
 use crate::Call;
 
 pub(crate) async fn answer(call: Call, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
@@ -34,21 +34,24 @@ async fn write(call: &Call, marker: &WritableTxnMarker) -> WritableTxnMarkerResu
 }
 
 async fn abort(call: &Call, marker: &WritableTxnMarker, topic: &Str, index: i32) -> Result<(), ErrorCode> {
+    call.rooms().groups.may_abort(&call.caller).map_err(|_| ErrorCode::ClusterAuthorizationFailed)?;
     let is_commit = marker.transaction_result;
     if is_commit {
         return Err(ErrorCode::InvalidRequest);
     }
-    let partition = *partition_of(call, Describe, topic, index)?;
+    let image = call.rooms().image();
+    let found = image.topic(topic.as_str()).filter(|found| found.partition(PartitionIndex(index)).is_some());
+    let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+
+    let partition = PartitionRef { topic: found.id, index: PartitionIndex(index) };
     let producer = ProducerEpoch { id: marker.producer_id, epoch: marker.producer_epoch };
     match call.rooms().groups.abort_in_partition(&call.caller, partition, producer).await {
         Ok(()) => {
             call.note_change([format!("producer {} in {topic}-{index}", producer.id)]);
             Ok(())
         }
-        // As in Kafka, so that a repeated request succeeds.
-        Err(NotAborted::NotOpen) => Ok(()),
         Err(NotAborted::UnknownId) => Err(ErrorCode::InvalidProducerIdMapping),
-        Err(NotAborted::Committed) => Err(ErrorCode::InvalidTxnState),
+        Err(NotAborted::NotOpen | NotAborted::Committed) => Err(ErrorCode::InvalidTxnState),
         Err(NotAborted::OtherEpoch) => Err(ErrorCode::InvalidProducerEpoch),
         Err(NotAborted::Forbidden(_)) => Err(ErrorCode::ClusterAuthorizationFailed),
         Err(NotAborted::NotLeader) => Err(ErrorCode::NotLeaderOrFollower),
