@@ -1,10 +1,10 @@
 //! Produce: offsets, acks, duplicates, and the codes a Kafka broker gives for what is wrong.
 use bytes::{Bytes, BytesMut};
 use wire::compression::Compression;
+use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{InitProducerIdRequest, ListOffsetsRequest, ProduceRequest};
-use wire::kafka::{ErrorCode, Str};
 
 use crate::support::client::Client;
 use crate::support::node::{batch, produce, produced, start, start_with};

@@ -1,7 +1,8 @@
 //! Transactions in both protocols of KIP-890, tested with raw requests: what a producer is told, and what readers see.
 use futures::future::join_all;
 use model::controller::security::{Authorization, SecurityChange};
-use model::coordinator::{Command, InitProducer, TransactionChange, TransactionCommand};
+use model::coordinator::Command;
+use model::coordinator::transaction::{InitProducer, TransactionChange, TransactionCommand};
 use model::named::Named;
 use node::access::Permit;
 use node::seams::formats::Formats;

@@ -28,6 +28,7 @@ func plainRequests() map[int16]plain {
 		55:             {plainDescribeQuorum, describeQuorumCodes},
 		60:             {plainDescribeCluster, describeClusterCodes},
 		61:             {plainDescribeProducers, describeProducersCodes},
+		66:             {plainListTransactions, listTransactionsCodes},
 		74:             {plainListConfigResources, listConfigResourcesCodes},
 		75:             {plainDescribeTopicPartitions, describeTopicPartitionsCodes},
 	}
@@ -270,6 +271,13 @@ func plainDescribeProducers(w *wire, _ int16) kmsg.Request {
 
 func describeProducersCodes(response kmsg.Response) []int16 {
 	return []int16{response.(*kmsg.DescribeProducersResponse).Topics[0].Partitions[0].ErrorCode}
+}
+
+// Of the APIs of transactions, only this one is answered by any node.
+func plainListTransactions(*wire, int16) kmsg.Request { return kmsg.NewPtrListTransactionsRequest() }
+
+func listTransactionsCodes(response kmsg.Response) []int16 {
+	return []int16{response.(*kmsg.ListTransactionsResponse).ErrorCode}
 }
 
 func plainDescribeTopicPartitions(w *wire, _ int16) kmsg.Request {

@@ -53,14 +53,11 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         admission = admission.with_transactions();
     }
 
-    let admit = |asked: &TopicProduceData, data: PartitionProduceData| -> Admitted {
-        let transaction = transaction.as_ref().map_err(KafkaError::clone)?;
-        let topic = find(&call, &image, asked)?;
-        if transaction.is_some()
-            && let Err(refusal) = image.check_transactional(&topic)
-        {
-            return Err(KafkaError::new(ErrorCode::InvalidRecord, refusal.to_string()).into());
+    let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
+        if let Err(refusal) = &transaction {
+            return Err(refusal.clone().into());
         }
+        let topic = find(&call, &image, asked)?;
         let records = data.records.unwrap_or_default();
         let request =
             log::ProduceRequest { image: &image, topic, writer: &call.caller, partition: data.index, records, timeout };
