@@ -49,6 +49,9 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
     }
+    if request.transactional_id.is_some() {
+        admission = admission.with_transactions();
+    }
 
     let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
         if let Err(refusal) = &transaction {
