@@ -75,6 +75,7 @@ bugs! {
     LostRebalance = "a member that dies or leaves begins no rebalance: what it had has no owner",
     PendingOffsetsCount = "offsets of a transaction count before its marker (after an abort, the inputs have no output)",
     CommitUncommitted = "a commit of offsets is answered before it is committed",
+    LateEndRuns = "an EndTxn runs at once on any connection (a late one ends the next transaction, as in Kafka)",
     InstanceNotFenced = "a static member's older life may go on beside the new one (KIP-345 without fencing)",
     DeadLetterOnce = "a dead letter counts as sent when it was sent, arrived or not (at most once: the default of RabbitMQ's quorum queues)",
     DeadLetterAgain = "a queue takes a dead letter as often as it is sent (at least once, as brokers have it that republish)",

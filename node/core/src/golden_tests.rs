@@ -8,6 +8,7 @@ mod queues;
 mod streams;
 mod subjects;
 mod tools;
+mod transactions;
 
 #[path = "../../../tests/golden.rs"]
 mod golden;

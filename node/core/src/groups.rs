@@ -1,4 +1,4 @@
-//! Consumer groups: finds the shard that coordinates a group, and its replica if this node leads it.
+//! Consumer groups and transactions: finds the shard that coordinates an id, and its replica if this node leads it.
 //! Reads use the replicated machine after a quorum has confirmed the leader. Other requests go to the shard's actor.
 pub(crate) mod coordinator;
 mod lag;
@@ -30,11 +30,10 @@ pub use crate::peer::transactions::{
     PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
 };
 pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
+pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
-pub use transactions::{
-    InitProducer, NotAborted, ProducerCall, TransactionCode, TransactionError, TransactionalProduce,
-};
+pub use transactions::{InitProducer, NotAborted, ProducerCall, TransactionError, TransactionalProduce};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +77,8 @@ struct Inner {
     making: tokio::sync::Mutex<()>,
     /// The lags at the last report, from which their growth follows.
     lags: lag::Lags,
+    unverified: transactions::Unverified,
+    old_rows: transactions::OldRows,
 }
 
 impl Deref for Groups {
@@ -90,7 +91,15 @@ impl Deref for Groups {
 
 impl Groups {
     pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
-        Self(Arc::new(Inner { log, cluster, making: Default::default(), lags: Default::default() }))
+        let unverified = transactions::Unverified::new(log.config.limits.append_bytes);
+        Self(Arc::new(Inner {
+            log,
+            cluster,
+            making: Default::default(),
+            lags: Default::default(),
+            unverified,
+            old_rows: Default::default(),
+        }))
     }
 
     /// The node that coordinates a group. The first call in a cluster creates the shards.
@@ -269,15 +278,13 @@ impl Groups {
         read: impl FnOnce(Option<&Group>) -> R,
     ) -> Result<R, CoordinatorError> {
         let local = self.coordinated(group)?;
-        confirm(&local).await?;
-        local.raft().coordinator(|machine| read(machine.group(group))).ok_or(CoordinatorError::NotCoordinator)
+        read_confirmed(&local, |machine| read(machine.group(group))).await
     }
 
     /// The topics with committed offsets in a shard that this node leads.
     pub(crate) async fn committed_topics_here(&self, shard: GroupId) -> Result<Vec<TopicId>, CoordinatorError> {
         let local = self.router.local(shard).ok_or(CoordinatorError::NotCoordinator)?;
-        confirm(&local).await?;
-        local.raft().coordinator(|machine| Vec::from_iter(machine.topics())).ok_or(CoordinatorError::NotCoordinator)
+        read_confirmed(&local, |machine| Vec::from_iter(machine.topics())).await
     }
 
     /// Reads every shard that this node leads.
@@ -321,6 +328,15 @@ fn group_state(group: &Group) -> GroupState {
         Kind::Consumer(consumer) => (consumer.epoch, consumer.members.len()),
     };
     GroupState { state: group.kind.state().to_owned(), generation, members }
+}
+
+/// Reads a shard as of everything that was committed before.
+async fn read_confirmed<R>(
+    local: &LocalPartition,
+    read: impl FnOnce(&CoordinatorMachine) -> R,
+) -> Result<R, CoordinatorError> {
+    confirm(local).await?;
+    local.raft().coordinator(read).ok_or(CoordinatorError::NotCoordinator)
 }
 
 /// Has a quorum confirm that the replica leads and has applied all committed entries.

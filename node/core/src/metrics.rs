@@ -9,6 +9,7 @@ mod health;
 mod labels;
 mod queues;
 mod subjects;
+mod transaction_ends;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -35,6 +36,7 @@ pub use self::cursors::{CursorLabel, CursorRow, Cursors};
 pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
 pub use self::queues::{QueueRow, Queues};
 pub use self::subjects::Subjects;
+pub use self::transaction_ends::TransactionEnds;
 
 /// Topics that get a label of their own; a scrape stays small whatever clients create.
 pub const TOPICS_LABELLED_MAX: usize = 200;
@@ -152,7 +154,7 @@ pub struct Metrics {
     pub health: Health,
 }
 
-/// Bytes and records through the node, by topic; and messages by subject and by channel.
+/// Bytes and records through the node, by topic; messages by subject and by channel; and transactions.
 #[derive(Default)]
 pub struct Traffic {
     /// Bytes of committed batches appended through this node.
@@ -165,6 +167,7 @@ pub struct Traffic {
     pub fetched_batches: Family<TopicLabel, Counter>,
     pub subjects: Subjects,
     pub channels: Channels,
+    pub transactions: TransactionEnds,
 }
 
 /// Fetch sessions (KIP-227). Clones are the same metrics.
@@ -378,6 +381,7 @@ impl Metrics {
         metrics.sessions.register(&mut metrics.registry);
         metrics.traffic.subjects.register(&mut metrics.registry);
         metrics.traffic.channels.register(&mut metrics.registry);
+        metrics.traffic.transactions.register(&mut metrics.registry);
         metrics.compaction.register(&mut metrics.registry);
         metrics.lags.register(&mut metrics.registry);
         metrics.queues.register(&mut metrics.registry);

@@ -142,6 +142,9 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Rebalance { group, dry_run } => {
             Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
         }
+        Question::Transactions(question) => {
+            Answered::Transactions(Report(groups.answer_transactions(question.0).await.map_err(RemoteError::failed)?))
+        }
 
         Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
         Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),

@@ -7,6 +7,7 @@ use model::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::Base;
+use crate::peer::Peers;
 use crate::peer::link::Failure;
 use crate::peer::questions::{Answered, Question};
 use crate::peer::refusal::RemoteError;
@@ -48,16 +49,7 @@ pub struct Gathered<T> {
 impl Base {
     /// Sends `request` to `node`, and waits for the response until the request's time limit.
     pub async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
-        let lost = match R::EFFECT {
-            Effect::Reads => AskError::NoAnswer(node),
-            Effect::Changes => AskError::OutcomeUnknown(node),
-        };
-
-        match timeout(R::WITHIN, self.send_question(node, request.question())).await {
-            Ok(Ok(answer)) => R::response(answer).ok_or(AskError::Unexpected(node)),
-            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost),
-            Ok(Err(error)) => Err(error),
-        }
+        self.peers.request(node, request).await
     }
 
     /// Sends `request` to the node that leads `group`.
@@ -87,19 +79,35 @@ impl Base {
         }
         responses
     }
+}
+
+impl Peers {
+    /// [`Base::ask`] for an actor, which has no `Base`.
+    pub(crate) async fn request<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+        let lost = match R::EFFECT {
+            Effect::Reads => AskError::NoAnswer(node),
+            Effect::Changes => AskError::OutcomeUnknown(node),
+        };
+
+        match timeout(R::WITHIN, self.send_question(node, request.question())).await {
+            Ok(Ok(answer)) => R::response(answer).ok_or(AskError::Unexpected(node)),
+            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost),
+            Ok(Err(error)) => Err(error),
+        }
+    }
 
     async fn send_question(&self, node: NodeId, question: Question) -> Result<Answered, AskError> {
-        if node == self.node_id() {
-            let services = self.peers.own_services().ok_or(AskError::Unreachable(node))?;
+        if node == self.directory().node() {
+            let services = self.own_services().ok_or(AskError::Unreachable(node))?;
             return Ok(services.ask(node, question).await?);
         }
 
-        let format = self.peers.format(node).ok_or(AskError::Unreachable(node))?;
+        let format = self.format(node).ok_or(AskError::Unreachable(node))?;
         if format < question.since() {
             return Err(AskError::OlderBuild(node));
         }
 
-        match self.peers.ask(node, &question).await {
+        match self.ask(node, &question).await {
             Ok(bytes) => Answered::decode(&bytes).map_err(|_| AskError::Unexpected(node)),
             Err(Failure::Unreachable(_)) => Err(AskError::Unreachable(node)),
             Err(Failure::Broken(_)) => Err(AskError::NoAnswer(node)),

@@ -22,6 +22,7 @@ use crate::peer::questions::{
 };
 use crate::peer::security::{InsecureClient, Lack, NodeSecurity};
 use crate::peer::tools;
+use crate::peer::transactions::{TransactionAnswer, TransactionQuestion};
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -58,6 +59,7 @@ fn questions() {
             Clients: Question::Clients;
             CloseClient: Question::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
             Strings: Question::Strings(GROUP);
+            Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
         });
     });
 }
@@ -98,6 +100,7 @@ fn answers() {
             ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
             Clients: Answered::Clients(Report(vec![client()]));
             Strings: Answered::Strings(Report(strings));
+            Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
         });
     });
 }

@@ -1,13 +1,16 @@
 //! The actor of a coordinator shard: proposes members' requests in batches and replies after the commit, holds joins
-//! and syncs until their generation is ready, and expires silent members.
+//! and syncs until their generation is ready, expires silent members, and brings transactions to their end.
 //! Bounded: queued requests by the shard's handle, held requests by the connections, sessions by `MEMBERS_MAX`.
 //! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
 mod beats;
 mod former_epochs;
+mod late_requests;
+mod markers;
 mod re2;
-mod subscriptions;
+pub(super) mod subscriptions;
 mod timers;
+mod transactions;
 mod volatile;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,8 +21,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
-use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, GrowthRefusal, Reply, Who};
+use model::coordinator::transaction::TransactionCommand;
+use model::coordinator::{Beaten, Code, Command, Commit, CoordinatorMachine, GrowthRefusal, Reply, Who};
 use model::limits::{COMMAND_BYTES_MAX, GROUP_ID_BYTES_MAX};
+use model::named::Named;
 use model::planted::{self, Bug};
 use model::tally::Tally;
 use raft::{ProposeError, Proposed};
@@ -27,6 +32,8 @@ use storage::codec;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use self::markers::Outbox;
+use self::transactions::{Admitted, Transactions};
 use self::volatile::{Alarm, Alarms, Session, VolatileGroup, Waiting};
 use crate::base::Context;
 use crate::router::LocalPartition;
@@ -47,6 +54,9 @@ enum After {
     Run(Option<Who>, ReplySender<Reply>),
     /// The group's subscriptions were resolved, and the group may have changed since.
     Refresh,
+    Transaction(Admitted),
+    /// The transaction of this id is aborted for its timeout.
+    TimedOut(String),
     /// No caller waits.
     Nothing,
 }
@@ -75,6 +85,8 @@ pub struct Coordinator {
     /// The version of the image that subscriptions were last compared with.
     /// Without one, the next image is compared with all groups.
     refreshed: Option<u64>,
+    transactions: Transactions,
+    outbox: Outbox,
 }
 
 impl Coordinator {
@@ -94,6 +106,8 @@ impl Coordinator {
             tally,
             deletion: None,
             refreshed: None,
+            transactions: Transactions::default(),
+            outbox: Outbox::default(),
         }
     }
 
@@ -109,6 +123,7 @@ impl Coordinator {
                 biased;
                 changed = status.changed() => if changed.is_err() { return },
                 outcomes = decided(&mut self.in_flight) => self.decided(outcomes),
+                sent = self.outbox.answered() => self.markers_answered(sent),
                 () = sleep_until(next.unwrap_or(idle)), if next.is_some() => self.fire_alarms(Instant::now()),
                 changed = applied.changed(), if self.term.is_none() => if changed.is_err() { return },
                 changed = image.changed(), if self.term.is_some() => if changed.is_err() { return } else { self.follow_image() },
@@ -157,6 +172,8 @@ impl Coordinator {
                 .into_values()
                 .for_each(|waiting| drop(waiting.reply_to.send(Err(CoordinatorError::NotCoordinator))));
         }
+        std::mem::take(&mut self.transactions).deny_held();
+        self.outbox = Outbox::default();
         self.alarms = Alarms::default();
     }
 
@@ -193,13 +210,11 @@ impl Coordinator {
                 let _gone = reply_to.send(Ok(Reply::Done(Ok(()))));
                 self.queue.push_back((command, After::Nothing));
             }
-            GroupRequest::Run(command, reply_to) => {
-                let who = match &command {
-                    Command::Commit(commit) => Some(commit.who.clone()),
-                    _ => None,
-                };
+            GroupRequest::Run(mut command, reply_to) => {
+                let who = commit_in(&mut command).map(|commit| commit.who.clone());
                 self.queue.push_back((command, After::Run(who, reply_to)));
             }
+            GroupRequest::Transaction(request, reply_to) => self.take_transaction(request, reply_to),
         }
     }
 
@@ -249,15 +264,16 @@ impl Coordinator {
             && bytes < TURN_BYTES
             && let Some((mut command, after)) = self.queue.pop_front()
         {
-            match &mut command {
-                Command::Beat(beat) => drop(beating.insert(beat.who.member.clone())),
+            if let Command::Beat(beat) = &command {
+                beating.insert(beat.who.member.clone());
+            }
+            if let Some(commit) = commit_in(&mut command) {
                 // The member's heartbeat may raise its epoch, so its commit waits for the next proposal.
-                Command::Commit(commit) if !payloads.is_empty() && beating.contains(&commit.who.member) => {
+                if !payloads.is_empty() && beating.contains(&commit.who.member) {
                     self.queue.push_front((command, after));
                     break;
                 }
-                Command::Commit(commit) => self.renew_epoch(commit),
-                _ => {}
+                self.renew_epoch(commit);
             }
 
             let group = command.group().unwrap_or_default().to_owned();
@@ -265,8 +281,11 @@ impl Coordinator {
                 Ok((body, adds)) => {
                     bytes += body.len();
                     growth += adds;
-                    // One command expires by its entry's time. The others store that time in groups and offsets.
-                    let expires = matches!(command, Command::ExpireOffsets(_));
+                    // Two commands expire by their entry's time. The others store that time.
+                    let expires = matches!(
+                        command,
+                        Command::ExpireOffsets(_) | Command::Transaction(Named(TransactionCommand::ExpireIds { .. }))
+                    );
                     let leader_ts = if expires { now.earliest_ms } else { now.latest_ms };
                     payloads.push(Payload::command(Tag::Coordinator, leader_ts, body));
                     afters.push((group, after));
@@ -345,6 +364,7 @@ impl Coordinator {
             self.group_changed(&group, only_joined, now);
         }
         outdated.iter().for_each(|group| self.refresh_group(group, |_| true));
+        self.follow_transactions(now);
     }
 
     fn follow_up(&mut self, after: After, reply: Reply, now: Instant) {
@@ -363,11 +383,15 @@ impl Coordinator {
             }
             (After::Beat(who, reply_to, _), Reply::Beaten(beaten)) => self.follow_beat(who, reply_to, beaten, now),
             (After::Run(who, reply_to), reply) => {
-                who.iter().filter(|_| reply == Reply::Done(Ok(()))).for_each(|who| self.touch(who));
+                who.iter()
+                    .filter(|_| matches!(reply, Reply::Done(Ok(())) | Reply::Pending(Ok(()))))
+                    .for_each(|who| self.touch(who));
                 let _gone = reply_to.send(Ok(reply));
             }
             (After::Join(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
             (After::Sync(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
+            (After::Transaction(admitted), Reply::Transaction(changed)) => self.follow_change(admitted, changed, now),
+            (After::TimedOut(id), Reply::Transaction(Ok(_))) => self.follow_timeout(&id, now),
             (After::Nothing, Reply::Forgotten(count)) if count > 0 => self.expire_offsets(),
             (After::Nothing | After::Refresh, _) => {}
             (after, _) => after.deny(&CoordinatorError::Unavailable),
@@ -383,6 +407,7 @@ impl GroupRequest {
             GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             GroupRequest::Beat(_, reply_to) => After::Beat(Who::default(), reply_to, 0).deny(why),
             GroupRequest::Run(_, reply_to) => After::Run(None, reply_to).deny(why),
+            GroupRequest::Transaction(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
         }
     }
 }
@@ -400,8 +425,18 @@ impl After {
             After::Sync(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             After::Beat(_, reply_to, _) => drop(reply_to.send(Err(why.clone()))),
             After::Run(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
-            After::Refresh | After::Nothing => {}
+            After::Transaction(admitted) => drop(admitted.reply_to.send(Err(why.clone()))),
+            After::Refresh | After::TimedOut(_) | After::Nothing => {}
         }
+    }
+}
+
+/// The offsets that a command commits, within a transaction or not.
+fn commit_in(command: &mut Command) -> Option<&mut Commit> {
+    match command {
+        Command::Commit(commit) => Some(commit),
+        Command::Transaction(Named(TransactionCommand::CommitOffsets(pending))) => Some(&mut pending.commit),
+        _ => None,
     }
 }
 

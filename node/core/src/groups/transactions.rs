@@ -1,48 +1,71 @@
-//! Kafka's transactions (ADR 032): the entries for producers and tools.
-use std::collections::BTreeMap;
+//! Kafka's transactions (ADR 032): the entries for producers, and the answers to other nodes. The coordinator of an id
+//! is the shard that its name hashes to, as for a group. That shard's actor does what follows a decision.
+//! Invariant: a request whose outcome is unknown gets an error that makes its client ask again.
+mod abort;
+mod markers;
+mod old_rows;
+mod produce;
+mod report;
+mod verify;
 
-use futures::future::BoxFuture;
+use std::collections::BTreeSet;
+
 use model::NodeId;
 use model::assign::Spot;
-use model::controller::Topic;
-use model::coordinator::{Commit, Group};
+use model::config::TRANSACTION_TIMEOUT_MAX;
+use model::controller::STORAGE_VERSION;
+use model::coordinator::transaction::{
+    self, Changed, EndTransaction, Participants, PendingCommit, TransactionChange, TransactionCode, TransactionCommand,
+};
+use model::coordinator::{Command, Commit, Group, Reply};
+use model::level::Level;
+use model::limits::GROUP_ID_BYTES_MAX;
+use model::named::Named;
 use model::transaction::{Outcome, ProducerEpoch};
 
-use super::{CoordinatorError, Groups};
-use crate::access::{Caller, Describe, Forbidden, GroupName, Permit, Read, TransactionalId, Write};
-use crate::base::{AskError, Gathered, PartitionRef};
-use crate::log::{AppendRequest, AppendResult};
-use crate::peer::transactions::{PartitionTransactions, TransactionFilter, TransactionKey, TransactionReport};
+use super::{CoordinatorError, Groups, read_confirmed};
+use crate::access::{Describe, GroupName, IdempotentWrite, Permit, Read, TransactionalId, Write};
+use crate::base::{self, PartitionRef};
+use crate::peer::transactions::{TransactionAnswer, TransactionQuestion, Verification};
+use crate::router::shard::{GroupRequest, TransactionRequest};
+
+pub use abort::NotAborted;
+pub(super) use old_rows::OldRows;
+pub use produce::TransactionalProduce;
+pub(super) use produce::Unverified;
 
 /// Why a producer's request is not carried out.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TransactionError {
-    /// The coordinator refuses. `TransactionCode` is the shard's enum of Kafka's codes (47 to 51, 90 and so on), with
-    /// `kafka() -> i16`. The door lowers 90 to 47 and raises 48 to 120 by the request's version.
     #[error(transparent)]
     Refused(#[from] TransactionCode),
-    /// As for groups: `NotCoordinator` 16, `Loading` 14 (also the answer of the defence against a late request),
-    /// `Unavailable` 15, `Refused` for a group's refusal of offsets. `Level` is 53, with its words.
+    /// `Loading` also tells a client to repeat a request that may be a late one.
     #[error(transparent)]
-    Coordinator(#[from] CoordinatorError),
-    /// The id is empty or too long: 42.
-    #[error("a transactional id must have 1 to 1024 bytes")]
-    InvalidId,
-    /// Nothing was written, and the client sends it again: 19 in Produce, 15 in TxnOffsetCommit.
+    Coordinator(CoordinatorError),
+    /// Nothing was written.
     #[error("the transaction's coordinator has not confirmed the write; send it again")]
     Unverified,
     /// Only of a produce.
     #[error(transparent)]
-    Log(#[from] crate::base::Error),
+    Log(#[from] base::Error),
+}
+
+impl From<CoordinatorError> for TransactionError {
+    fn from(error: CoordinatorError) -> Self {
+        match error {
+            CoordinatorError::Transaction(code) => Self::Refused(code),
+            other => Self::Coordinator(other),
+        }
+    }
 }
 
 /// A producer's request in a transaction.
 pub struct ProducerCall<'a> {
     pub id: Permit<Write, TransactionalId<'a>>,
     pub producer: ProducerEpoch,
-    /// `RegisteredConnection::id` of the client's connection, or any other number that is unique on this node.
+    /// Names the client's connection, and no other one of this node.
     pub connection: u64,
-    /// Whether the request's version is one of KIP-890's second part: EndTxn and TxnOffsetCommit from 5.
+    /// Whether the request is of KIP-890's second part, where a write adds its participant and an end raises the epoch.
     pub is_v2: bool,
 }
 
@@ -56,62 +79,40 @@ pub struct InitProducer<'a> {
     pub connection: u64,
 }
 
-/// Why an operator's abort is not carried out.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotAborted {
-    #[error("there is no such transactional id")]
-    UnknownId,
-    #[error("no transaction is open")]
-    NotOpen,
-    #[error("the transaction is committed already, and its markers are on their way")]
-    Committed,
-    #[error("the open transaction has another producer epoch")]
-    OtherEpoch,
-    #[error(transparent)]
-    Forbidden(#[from] Forbidden),
-    /// Only by partition.
-    #[error("this node does not lead the partition")]
-    NotLeader,
-    #[error("the transaction's coordinator does not answer: {0}")]
-    Coordinator(#[from] AskError),
-}
-
-/// The batches of one Produce request that names a transactional id. Dropping it asks the coordinator, once for all
-/// partitions that need it; so drop it before awaiting the futures.
-pub struct TransactionalProduce;
-
-impl TransactionalProduce {
-    /// As `Log::try_append`, for what `Log::admit` has admitted. A batch that is not transactional passes through.
-    pub fn try_append(
-        &mut self,
-        request: AppendRequest,
-    ) -> Result<BoxFuture<'static, Result<AppendResult, TransactionError>>, TransactionError> {
-        unimplemented!()
-    }
-}
-
 impl Groups {
-    /// FindCoordinator.
+    /// The node that coordinates a transactional id. The first call in a cluster creates the shards.
     pub async fn transaction_coordinator(
         &self,
         id: Permit<Describe, TransactionalId<'_>>,
     ) -> Result<NodeId, TransactionError> {
-        unimplemented!()
+        self.check_id(id.0)?;
+        Ok(self.coordinator(id.0).await?)
     }
 
-    /// InitProducerId.
+    /// InitProducerId: fences the id's earlier producer, and aborts its open transaction.
     pub async fn init_producer(&self, init: InitProducer<'_>) -> Result<ProducerEpoch, TransactionError> {
-        unimplemented!()
+        let id = init.id.0;
+        self.check_id(id)?;
+        self.coordinated(id)?;
+
+        let timeout_max_ms = self.image().broker_value(TRANSACTION_TIMEOUT_MAX, Some(self.node_id())).parse();
+        let change = TransactionChange::Init(transaction::InitProducer {
+            producer: init.current,
+            timeout_ms: init.timeout_ms,
+            timeout_max_ms: timeout_max_ms.unwrap_or(i32::MAX),
+            fresh_id: self.fresh_producer_id().await?,
+        });
+        Ok(self.change_transaction(id, change, Some(init.connection)).await?.producer)
     }
 
-    /// AddPartitionsToTxn: all or none. The door answers for unknown and forbidden partitions, and for those of a topic
-    /// that `Image::check_transactional` refuses, and then does not call this.
+    /// AddPartitionsToTxn: adds all partitions or none.
     pub async fn add_partitions(
         &self,
         call: ProducerCall<'_>,
         partitions: Vec<Permit<Write, PartitionRef>>,
     ) -> Result<(), TransactionError> {
-        unimplemented!()
+        let partitions = partitions.iter().map(|partition| spot(**partition)).collect();
+        self.add_participants(call, Participants { partitions, groups: BTreeSet::new() }).await
     }
 
     /// AddOffsetsToTxn.
@@ -120,107 +121,147 @@ impl Groups {
         call: ProducerCall<'_>,
         group: Permit<Read, GroupName<'_>>,
     ) -> Result<(), TransactionError> {
-        unimplemented!()
+        self.add_participants(call, only_group(group.0)?).await
     }
 
-    /// EndTxn. Returns the producer's next id and epoch. An unknown outcome is `Loading` or `NotCoordinator`.
+    async fn add_participants(
+        &self,
+        call: ProducerCall<'_>,
+        participants: Participants,
+    ) -> Result<(), TransactionError> {
+        self.check_id(call.id.0)?;
+        let change = TransactionChange::Add { producer: call.producer, participants };
+        self.change_transaction(call.id.0, change, Some(call.connection)).await?;
+        Ok(())
+    }
+
+    /// EndTxn: returns the producer's next id and epoch once the decision is committed. The markers follow.
+    ///
+    /// # Errors
+    /// An unknown outcome is `Loading` or `NotCoordinator`.
     pub async fn end_transaction(
         &self,
         call: ProducerCall<'_>,
         outcome: Outcome,
     ) -> Result<ProducerEpoch, TransactionError> {
-        unimplemented!()
+        self.check_id(call.id.0)?;
+        let mut end =
+            EndTransaction { producer: call.producer, outcome, raises_epoch: call.is_v2, number: None, fresh_id: None };
+        if end.needs_fresh_id() {
+            end.fresh_id = Some(self.fresh_producer_id().await?);
+        }
+
+        match self.change_transaction(call.id.0, TransactionChange::End(end), Some(call.connection)).await {
+            Ok(changed) => Ok(changed.producer),
+            Err(CoordinatorError::Unavailable) => Err(CoordinatorError::Loading.into()),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    /// Produce. `is_v2`: from version 12 on, a batch adds its partition to the transaction.
-    pub fn transactional_produce(
-        &self,
-        id: Permit<Write, TransactionalId<'_>>,
-        is_v2: bool,
-    ) -> Result<TransactionalProduce, TransactionError> {
-        unimplemented!()
-    }
-
-    /// TxnOffsetCommit, on the group's coordinator. `Commit` is `Guarded`: the group and each topic.
+    /// TxnOffsetCommit, on the group's coordinator: the offsets are pending until the transaction's marker.
     pub async fn commit_in_transaction(
         &self,
         call: ProducerCall<'_>,
         commit: Permit<Read, Commit>,
     ) -> Result<(), TransactionError> {
-        unimplemented!()
+        let ProducerCall { id, producer, is_v2, .. } = call;
+        let group = commit.who.group.clone();
+        self.check_id(id.0)?;
+        self.coordinated(&group)?;
+
+        let participants = only_group(&group)?;
+        let begin = self.verify(Verification { id: id.0.to_owned(), producer, participants, adds: is_v2 }).await?;
+        let pending = PendingCommit { producer, begin, commit: commit.into_inner() };
+        let command = Command::Transaction(Named(TransactionCommand::CommitOffsets(pending)));
+        match self.group_command(&group, Permit::node(command)).await? {
+            // The verification was out of date. The coordinator judges the client's next try.
+            Reply::Pending(Err(TransactionCode::InvalidTxnState)) => Err(TransactionError::Unverified),
+            Reply::Pending(result) => Ok(result?),
+            _ => Err(CoordinatorError::Unavailable.into()),
+        }
     }
 
-    /// OffsetFetch with `require_stable`: as `read_group`, with the partitions that have a pending offset.
+    /// As [`Self::read_group`], with the partitions that have a pending offset (KIP-447).
     pub async fn read_group_with_pending<R>(
         &self,
         group: &str,
         read: impl FnOnce(Option<&Group>, &BTreeSet<Spot>) -> R,
     ) -> Result<R, CoordinatorError> {
-        unimplemented!()
+        let local = self.coordinated(group)?;
+        read_confirmed(&local, |machine| read(machine.group(group), &machine.unstable_offsets(group))).await
     }
 
-    /// ListTransactions: the ids of the shards that this node leads, and that the caller may describe.
-    pub async fn transactions_here(&self, caller: &Caller) -> Result<Vec<TransactionReport>, CoordinatorError> {
-        unimplemented!()
-    }
-
-    /// DescribeTransactions, on the id's coordinator. `None`: there is no such id.
-    pub async fn transaction_here(
+    pub(crate) async fn answer_transactions(
         &self,
-        caller: &Caller,
-        id: Permit<Describe, TransactionalId<'_>>,
-    ) -> Result<Option<TransactionReport>, CoordinatorError> {
-        unimplemented!()
+        question: TransactionQuestion,
+    ) -> Result<TransactionAnswer, CoordinatorError> {
+        Ok(match question {
+            TransactionQuestion::Verify(verification) => {
+                TransactionAnswer::Verify(verdict(self.verify_here(verification).await)?)
+            }
+            TransactionQuestion::WriteMarkers(markers) => {
+                TransactionAnswer::WriteMarkers(self.write_markers_here(markers).await)
+            }
+            TransactionQuestion::List { shard, filter } => {
+                TransactionAnswer::List(self.list_here(shard, &filter).await?)
+            }
+            TransactionQuestion::Abort { id, number } => {
+                let aborted = self.change_transaction(&id, TransactionChange::Abort { number }, None).await;
+                TransactionAnswer::Abort(verdict(aborted.map(drop))?)
+            }
+            TransactionQuestion::Open(only) => {
+                let mut open = self.open_transactions_here();
+                open.retain(|partition| only.is_none_or(|log| log == partition.log));
+                TransactionAnswer::Open(open)
+            }
+        })
     }
 
-    /// The ids of the whole cluster that the caller may describe, in order. `lacks` names the shards that are missing.
-    pub async fn transactions(&self, caller: &Caller, filter: TransactionFilter) -> Gathered<TransactionReport> {
-        unimplemented!()
+    /// Checks that the cluster has transactions, and that the id fits a question.
+    fn check_id(&self, id: &str) -> Result<(), TransactionError> {
+        self.check_level()?;
+        Ok(check_length(id)?)
     }
 
-    /// One id, from any node. `None`: there is no such id.
-    pub async fn transaction(
+    fn check_level(&self) -> Result<(), CoordinatorError> {
+        Level::V5.require(self.image.borrow().feature(STORAGE_VERSION)).map_err(CoordinatorError::Level)
+    }
+
+    async fn fresh_producer_id(&self) -> Result<i64, CoordinatorError> {
+        let cluster = Permit::<IdempotentWrite, _>::node(self.0.cluster.clone());
+        cluster.producer_id().await.map(|(id, _)| id).map_err(|_| CoordinatorError::Loading)
+    }
+
+    async fn change_transaction(
         &self,
-        caller: &Caller,
-        id: Permit<Describe, TransactionalId<'_>>,
-    ) -> Result<Option<TransactionReport>, AskError> {
-        unimplemented!()
-    }
-
-    /// Aborts the open transaction of an id from any node, and fences its producer. Returns the id as it was before.
-    /// Needs Alter or ClusterAction on the cluster.
-    pub async fn abort_transaction(
-        &self,
-        caller: &Caller,
         id: &str,
-        dry_run: bool,
-    ) -> Result<TransactionReport, NotAborted> {
-        unimplemented!()
+        change: TransactionChange,
+        connection: Option<u64>,
+    ) -> Result<Changed, CoordinatorError> {
+        let local = self.coordinated(id)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
+        let request = TransactionRequest { id: id.to_owned(), change, connection };
+        handle.request(|reply_to| GroupRequest::Transaction(request, reply_to)).await
     }
+}
 
-    /// WriteTxnMarkers with an abort, on the partition's leader. Aborts the whole transaction, with the same rights.
-    pub async fn abort_in_partition(
-        &self,
-        caller: &Caller,
-        partition: PartitionRef,
-        producer: ProducerEpoch,
-    ) -> Result<(), NotAborted> {
-        unimplemented!()
+/// Parts the machine's refusal, which is an answer, from a failure to get one.
+fn verdict<T>(result: Result<T, CoordinatorError>) -> Result<Result<T, TransactionCode>, CoordinatorError> {
+    match result {
+        Err(CoordinatorError::Transaction(code)) => Ok(Err(code)),
+        other => other.map(Ok),
     }
+}
 
-    /// The partitions that this node leads and that have an open transaction. Reads memory, and asks nobody.
-    pub fn open_transactions_here(&self) -> Vec<PartitionTransactions> {
-        unimplemented!()
-    }
+fn check_length(id: &str) -> Result<(), TransactionCode> {
+    if (1..=GROUP_ID_BYTES_MAX).contains(&id.len()) { Ok(()) } else { Err(TransactionCode::InvalidId) }
+}
 
-    /// The same of every node that answers; of all partitions, or of one. Asks nobody while the cluster has no shards.
-    pub async fn open_transactions(&self, only: Option<model::GroupId>) -> Gathered<PartitionTransactions> {
-        unimplemented!()
-    }
+fn only_group(group: &str) -> Result<Participants, TransactionCode> {
+    check_length(group)?;
+    Ok(Participants { partitions: BTreeSet::new(), groups: [group.to_owned()].into() })
+}
 
-    /// The transactional ids of unfinished transactions. A key is missing if its coordinator does not answer or does
-    /// not know it.
-    pub async fn transactional_ids(&self, keys: Vec<TransactionKey>) -> BTreeMap<TransactionKey, String> {
-        unimplemented!()
-    }
+fn spot(partition: PartitionRef) -> Spot {
+    Spot { topic: partition.topic, partition: partition.index }
 }

@@ -18,7 +18,7 @@ impl Log {
 
     /// The local replica, if it leads and `epoch` (the client's idea of it) is current. The epoch is checked first, as
     /// Kafka does.
-    pub(super) fn led(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
+    pub(crate) fn led(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
         let group = self.group(partition)?;
         let Some(local) = self.router.local(group) else {
             return Err(Error::NotLeader { leader: self.leader(group) });

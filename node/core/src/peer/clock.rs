@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::seams::Clock;
 
 /// Two clocks agree while they are this close. NTP keeps machines far closer.
-const TOLERANCE_MS: u64 = 60_000;
+pub const TOLERANCE_MS: u64 = 60_000;
 /// A time report older than this is ignored.
 const HEARD_WITHIN_MS: i64 = 10_000;
 /// A jump of the wall clock up to this size is followed gradually. A larger jump is followed at once.

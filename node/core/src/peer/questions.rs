@@ -16,6 +16,7 @@ use super::digests::NodeDigests;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
+use super::transactions::{TransactionAnswer, TransactionQuestion};
 use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
@@ -104,6 +105,7 @@ pub enum Question {
     },
     /// The state of the log of Redis' strings, which the receiver leads in this group.
     Strings(GroupId),
+    Transactions(Named<TransactionQuestion>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -148,6 +150,7 @@ pub enum Answered {
     ActiveConsumers(Vec<ActiveConsumer>),
     Clients(Report<Vec<ClientReport>>),
     Strings(Report<StringsState>),
+    Transactions(Report<TransactionAnswer>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -325,7 +328,7 @@ impl Question {
             Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
             Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
             Self::Clients | Self::CloseClient { .. } => V18,
-            Self::Strings(_) => V18,
+            Self::Strings(_) | Self::Transactions(_) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -4,8 +4,9 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use model::assign::Spot;
+use model::coordinator::transaction::TransactionCode;
 use model::coordinator::{Code, Offset};
-use model::named::Named;
+use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 
 use super::clients::{ClientReport, ConnectionReport};
@@ -15,6 +16,10 @@ use super::questions::{self, Answered, NodeState, OffsetLookup, Question, Rebala
 use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
 use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Response, Scanned, Series, Span};
+use super::transactions::{
+    AddressedMarker, PartitionTransactions, ShardTransactions, TransactionAnswer, TransactionFilter,
+    TransactionQuestion, Verification,
+};
 
 pub trait Request: Debug + Send {
     type Response: Send;
@@ -175,6 +180,30 @@ requests! {
     DeleteGroup { group: String } -> (), Changes within 15_000 ms {
         Question::Tools(tools::Request::DeleteGroup(group));
         Answered::Tools(Response::Done) => ()
+    }
+}
+
+// Transactions.
+requests! {
+    Verify { verification: Verification } -> Result<u64, TransactionCode>, Changes within 5_000 ms {
+        Question::Transactions(Named(TransactionQuestion::Verify(verification)));
+        Answered::Transactions(Report(TransactionAnswer::Verify(number))) => number
+    }
+    WriteMarkers { markers: Vec<AddressedMarker> } -> Vec<bool>, Changes within 6_000 ms {
+        Question::Transactions(Named(TransactionQuestion::WriteMarkers(markers)));
+        Answered::Transactions(Report(TransactionAnswer::WriteMarkers(done))) => done
+    }
+    ListTransactions { shard: i32, filter: TransactionFilter } -> ShardTransactions, Reads within 3_000 ms {
+        Question::Transactions(Named(TransactionQuestion::List { shard, filter }));
+        Answered::Transactions(Report(TransactionAnswer::List(listed))) => listed
+    }
+    AbortTransaction { id: String, number: u64 } -> Result<(), TransactionCode>, Changes within 5_000 ms {
+        Question::Transactions(Named(TransactionQuestion::Abort { id, number }));
+        Answered::Transactions(Report(TransactionAnswer::Abort(result))) => result
+    }
+    OpenTransactions { only: Option<GroupId> } -> Vec<PartitionTransactions>, Reads within 2_000 ms {
+        Question::Transactions(Named(TransactionQuestion::Open(only)));
+        Answered::Transactions(Report(TransactionAnswer::Open(open))) => open
     }
 }
 

@@ -1,6 +1,66 @@
 //! What nodes ask and tell each other about Kafka's transactions. Plain data, encoded with field names.
+use std::collections::BTreeSet;
+
+use model::assign::Spot;
+use model::coordinator::transaction::{Marker, Participants, TransactionCode};
+use model::transaction::{Begin, ProducerEpoch};
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
+
+/// Partitions, markers or keys in one question. So many fit its 64 KiB beside the longest id.
+pub const ITEMS_PER_QUESTION: usize = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionQuestion {
+    /// A participant asks the id's coordinator whether it may take a producer's write.
+    Verify(Verification),
+    /// Apply markers to partitions and shards that the receiver leads.
+    WriteMarkers(Vec<AddressedMarker>),
+    /// The ids of a shard that the receiver leads, once a quorum has confirmed that it does.
+    List { shard: i32, filter: TransactionFilter },
+    /// Abort a transaction that the receiver coordinates, if it is open.
+    Abort { id: String, number: u64 },
+    /// The open transactions of the partitions that the receiver leads: of all, or of one.
+    Open(Option<GroupId>),
+}
+
+/// The answer to the [`TransactionQuestion`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionAnswer {
+    /// The number of the open transaction.
+    Verify(Result<u64, TransactionCode>),
+    /// For each marker, whether it is applied or its topic is deleted.
+    WriteMarkers(Vec<bool>),
+    List(ShardTransactions),
+    Abort(Result<(), TransactionCode>),
+    Open(Vec<PartitionTransactions>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    pub id: String,
+    pub producer: ProducerEpoch,
+    pub participants: Participants,
+    /// Whether the coordinator adds the participants that the transaction lacks (KIP-890).
+    pub adds: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressedMarker {
+    /// A partition, or the shard of a group as a partition of `__consumer_offsets`.
+    pub to: Spot,
+    pub marker: Marker,
+    /// The term of the sending shard.
+    pub coordinator_epoch: i32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardTransactions {
+    /// In the order of the ids, each with the key of its latest transaction.
+    pub rows: Vec<(TransactionKey, TransactionReport)>,
+    /// Whether further rows did not fit the answer.
+    pub is_cut: bool,
+}
 
 /// A transactional id and its latest transaction, as the coordinator sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -44,6 +104,8 @@ pub enum TransactionFilter {
     /// Those whose transaction is open or ending.
     Unfinished,
     Id(String),
+    /// The ids of these transactions, if they are open or ending; without their partitions and groups.
+    Keys(BTreeSet<TransactionKey>),
 }
 
 /// A partition with open transactions, as its leader sees it.
@@ -70,4 +132,10 @@ pub struct TransactionKey {
     pub shard: i32,
     pub producer_id: i64,
     pub number: u64,
+}
+
+impl TransactionKey {
+    pub(crate) fn of(producer: ProducerEpoch, begin: Begin) -> Self {
+        Self { shard: begin.shard, producer_id: producer.id, number: begin.number }
+    }
 }

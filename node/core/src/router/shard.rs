@@ -2,6 +2,7 @@
 //! Bounded by `REQUESTS_MAX`; the listener's budget bounds the bytes.
 //! Reads bypass the queue and use the replicated machine directly.
 use model::assign::Assignor;
+use model::coordinator::transaction::{Changed, TransactionChange, TransactionCode};
 use model::coordinator::{Beat, Beaten, Code, Command, GrowthRefusal, Join, Reply, Share, Sync, Who};
 use model::level::LevelTooLow;
 use model::limits::GROUP_ID_BYTES_MAX;
@@ -40,6 +41,9 @@ pub enum CoordinatorError {
     /// The group refuses.
     #[error(transparent)]
     Refused(#[from] Code),
+    /// The coordinator of a transactional id refuses.
+    #[error(transparent)]
+    Transaction(#[from] TransactionCode),
 }
 
 impl From<GrowthRefusal> for CoordinatorError {
@@ -48,6 +52,7 @@ impl From<GrowthRefusal> for CoordinatorError {
             GrowthRefusal::Full(code) => CoordinatorError::Refused(code),
             GrowthRefusal::GroupId => CoordinatorError::LongGroupId,
             GrowthRefusal::MemberId => CoordinatorError::LongMemberId,
+            GrowthRefusal::Transaction(code) => CoordinatorError::Transaction(code),
         }
     }
 }
@@ -74,6 +79,16 @@ pub struct GroupHeartbeat {
     pub pattern: Option<String>,
     /// How the group should assign; `None`: as before.
     pub assignor: Option<Assignor>,
+}
+
+/// A change of a transactional id.
+#[derive(Clone, Debug)]
+pub struct TransactionRequest {
+    pub id: String,
+    /// The actor sets the number of an end.
+    pub change: TransactionChange,
+    /// The producer's connection to this node. `None` for the request of a node or an operator.
+    pub connection: Option<u64>,
 }
 
 /// A JoinGroup response.
@@ -115,6 +130,8 @@ pub enum GroupRequest {
     Beat(GroupHeartbeat, ReplySender<(String, Beaten)>),
     /// Anything that is answered as soon as it is committed.
     Run(Command, ReplySender<Reply>),
+    /// Answered when it is committed. It first waits a moment for the markers of the id's last transaction.
+    Transaction(TransactionRequest, ReplySender<Changed>),
 }
 
 /// Sends requests to a shard's actor; cheap to clone.

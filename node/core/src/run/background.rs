@@ -137,6 +137,7 @@ async fn survey(rooms: Rooms) {
         rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
         rooms.measure_disk_use();
+        rooms.groups.check_open_rows();
         took = began.elapsed();
     }
 }

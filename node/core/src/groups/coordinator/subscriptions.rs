@@ -22,11 +22,11 @@ pub(super) struct Lookup<'a> {
     patterns: BTreeMap<String, Option<Regex>>,
 }
 
-/// Compiles a regular expression that must match a whole topic name.
+/// Compiles a regular expression that must match a whole name.
 ///
 /// # Errors
 /// The expression is invalid or too large.
-pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
+pub fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
     // Compile the bare pattern first: `a)|(?:b` is invalid, but becomes valid inside the added parentheses.
     let whole = |pattern: &str| build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));

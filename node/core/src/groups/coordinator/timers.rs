@@ -12,7 +12,7 @@ use super::{After, Coordinator};
 /// Offsets that one command forgets at most.
 const OFFSETS_PER_COMMAND: u32 = 1_000;
 /// The delay before a timer proposes its command again, in case the proposal was lost.
-const RETRY: Duration = Duration::from_secs(5);
+pub(super) const RETRY: Duration = Duration::from_secs(5);
 
 /// What a group's timers depend on.
 pub(super) struct PhaseSummary {
@@ -87,6 +87,7 @@ impl Coordinator {
         self.refreshed = None;
         self.follow_image();
         self.alarms.set(now, Alarm::Retention);
+        self.inherit_transactions(now);
     }
 
     /// Begins the session of a member that has joined.
@@ -154,9 +155,14 @@ impl Coordinator {
                 Alarm::PhaseTimer(group) => self.end_phase(group, now),
                 Alarm::Retention => {
                     self.expire_offsets();
+                    self.expire_ids();
                     let every = milliseconds(self.number("offsets.retention.check.interval.ms"));
                     self.alarms.set(now + every.max(RETRY), Alarm::Retention);
                 }
+                Alarm::Transaction(id) => self.time_out(id, now),
+                Alarm::Held(id) => self.release_overdue(&id, now),
+                Alarm::Markers => self.resend_markers(now),
+                Alarm::Completion => self.complete_transactions(),
             }
         }
     }

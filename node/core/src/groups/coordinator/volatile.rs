@@ -88,17 +88,29 @@ pub enum Alarm {
     Fetch(String, String),
     /// A group's phase.
     PhaseTimer(String),
-    /// The periodic check for expired offsets.
+    /// The periodic check for expired offsets and transactional ids.
     Retention,
+    /// The timeout of a transactional id's open transaction.
+    Transaction(String),
+    /// A request that waits for the markers of a transactional id.
+    Held(String),
+    /// Markers that are to be sent again.
+    Markers,
+    /// Transactions whose completion no other command has carried.
+    Completion,
 }
 
-/// The alarms, soonest first. Alarms are never cancelled: each handler checks whether its alarm still applies.
+/// The alarms, soonest first. Few alarms are cancelled: each handler checks whether its alarm still applies.
 #[derive(Default)]
 pub struct Alarms(BTreeSet<(Instant, Alarm)>);
 
 impl Alarms {
     pub fn set(&mut self, at: Instant, alarm: Alarm) {
         self.0.insert((at, alarm));
+    }
+
+    pub fn cancel(&mut self, at: Instant, alarm: Alarm) {
+        self.0.remove(&(at, alarm));
     }
 
     /// When the next alarm is due.

@@ -1,0 +1,274 @@
+//! Lists and describes transactions: by their ids at the coordinators, and by partition at the participants.
+//! Never guesses: a list says which shards or nodes it lacks.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use model::controller::Image;
+use model::controller::internal::CONSUMER_OFFSETS;
+use model::controller::security::{Operation, Resource};
+use model::coordinator::CoordinatorMachine;
+use model::coordinator::transaction::{Participants, Transaction};
+use model::named::Named;
+use model::size::stored;
+use model::{GroupId, PartitionIndex};
+
+use super::check_length;
+use crate::access::{Caller, Describe, Permit, TransactionalId};
+use crate::base::{AskError, Gathered};
+use crate::groups::{CoordinatorError, Groups, read_confirmed};
+use crate::peer::requests::{ListTransactions, OpenTransactions};
+use crate::peer::transactions::{
+    ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionFilter, TransactionKey,
+    TransactionPartition, TransactionReport,
+};
+use crate::router::LocalPartition;
+
+/// A shard's list for another node ends after so many bytes, well within a frame.
+const LIST_BYTES_MAX: usize = 16 << 20;
+
+impl Groups {
+    /// ListTransactions: the ids of the shards that this node leads, and that the caller may describe.
+    pub async fn transactions_here(&self, caller: &Caller) -> Result<Vec<TransactionReport>, CoordinatorError> {
+        let image = self.image();
+        let of_shard = |machine: &CoordinatorMachine| -> Vec<TransactionReport> {
+            machine
+                .transactions()
+                .map(|(id, known)| self.report_of_id(&image, id, known, &known.participants))
+                .collect()
+        };
+        let by_shard = self.read_shards(of_shard).await?;
+        Ok(self.all_shown_to(caller, by_shard.into_iter().flatten().collect()))
+    }
+
+    /// DescribeTransactions, on the id's coordinator. `None`: there is no such id.
+    pub async fn transaction_here(
+        &self,
+        caller: &Caller,
+        id: Permit<Describe, TransactionalId<'_>>,
+    ) -> Result<Option<TransactionReport>, CoordinatorError> {
+        let local = self.coordinated(id.0)?;
+        let known = read_confirmed(&local, |machine| machine.transaction(id.0).cloned()).await?;
+        Ok(known
+            .map(|known| self.shown_to(caller, self.report_of_id(&self.image(), id.0, &known, &known.participants))))
+    }
+
+    /// The ids of the whole cluster that the caller may describe, in order.
+    pub async fn transactions(&self, caller: &Caller, filter: TransactionFilter) -> Gathered<TransactionReport> {
+        let is_possible = !matches!(&filter, TransactionFilter::Id(id) if check_length(id).is_err());
+        let shards = if is_possible { self.shards_with_transactions() } else { 0 };
+        let answers = join_all(Vec::from_iter((0..shards).map(|shard| self.list_shard(shard, filter.clone())))).await;
+
+        let mut rows = Vec::new();
+        let mut lacking = Vec::new();
+        for (shard, answer) in answers.into_iter().enumerate() {
+            match answer {
+                Ok(listed) => {
+                    if listed.is_cut {
+                        lacking.push(format!("shard {shard} has too many to list"));
+                    }
+                    rows.extend(listed.rows.into_iter().map(|(_, report)| report));
+                }
+                Err(_) => lacking.push(format!("no leader answers for shard {shard}")),
+            }
+        }
+        rows.sort_by(|one, other| one.id.cmp(&other.id));
+        Gathered { rows: self.all_shown_to(caller, rows), lacks: lacks(&lacking) }
+    }
+
+    /// One id, from any node. `None`: there is no such id.
+    pub async fn transaction(
+        &self,
+        caller: &Caller,
+        id: Permit<Describe, TransactionalId<'_>>,
+    ) -> Result<Option<TransactionReport>, AskError> {
+        Ok(self.look_up_id(id.0).await?.map(|(_, report)| self.shown_to(caller, report)))
+    }
+
+    /// The ids of unfinished transactions, without their partitions and groups. A key is missing if its coordinator
+    /// does not answer or does not know it.
+    pub async fn transactional_ids(&self, keys: Vec<TransactionKey>) -> BTreeMap<TransactionKey, TransactionReport> {
+        let answers = self.look_up_keys(keys.into_iter().collect()).await;
+        answers.into_iter().filter_map(|(key, report)| Some((key, report?))).collect()
+    }
+
+    /// The partitions that this node leads and that have an open transaction. Reads memory, and asks nobody.
+    pub fn open_transactions_here(&self) -> Vec<PartitionTransactions> {
+        let now_ms = self.clock.wall_ms();
+        let report = |local: Arc<LocalPartition>| {
+            let read = local.raft().partition(|log| {
+                let oldest = log.open_transactions().next()?;
+                Some(PartitionTransactions {
+                    log: local.group(),
+                    topic: local.placement().topic.to_string(),
+                    partition: local.placement().index.0,
+                    last_stable_offset: log.last_stable_offset(),
+                    high_watermark: log.high_watermark(),
+                    open: log.open_transactions().len(),
+                    oldest: TransactionKey::of(oldest.producer, oldest.begin),
+                    oldest_age_ms: now_ms.saturating_sub(oldest.leader_ts).max(0),
+                })
+            });
+            read.flatten()
+        };
+        self.router.locals().into_iter().filter(|local| local.raft().knows_end()).filter_map(report).collect()
+    }
+
+    /// The same of every node; of all partitions, or of one. Asks nobody while the cluster has no shards.
+    pub async fn open_transactions(&self, only: Option<GroupId>) -> Gathered<PartitionTransactions> {
+        if self.shards_with_transactions() == 0 {
+            return Gathered { rows: Vec::new(), lacks: None };
+        }
+        let request = OpenTransactions { only };
+        if let Some(log) = only {
+            return match self.ask_leader(log, request).await {
+                Ok(rows) => Gathered { rows, lacks: None },
+                Err(error) => Gathered { rows: Vec::new(), lacks: lacks(&[error.to_string()]) },
+            };
+        }
+
+        let by_node = self.ask_each(request).await;
+        let image = self.image();
+        let silent = image.nodes.keys().filter(|node| self.is_alive(**node) && !by_node.contains_key(*node));
+        let lacking = Vec::from_iter(silent.map(|node| AskError::NoAnswer(*node).to_string()));
+        Gathered { rows: by_node.into_values().flatten().collect(), lacks: lacks(&lacking) }
+    }
+
+    /// How many shards may hold a transaction.
+    fn shards_with_transactions(&self) -> i32 {
+        let shards = self.image().topic(CONSUMER_OFFSETS).map_or(0, |topic| topic.partitions.len());
+        if self.check_level().is_ok() { shards as i32 } else { 0 }
+    }
+
+    pub(super) async fn look_up_id(&self, id: &str) -> Result<Option<(TransactionKey, TransactionReport)>, AskError> {
+        let Some((_, shard)) = self.image().shard_of(id).filter(|_| self.check_id(id).is_ok()) else { return Ok(None) };
+        Ok(self.list_shard(shard.0, TransactionFilter::Id(id.to_owned())).await?.rows.pop())
+    }
+
+    /// The keys whose shard has answered. `None`: the transaction is complete or unknown.
+    pub(super) async fn look_up_keys(
+        &self,
+        keys: BTreeSet<TransactionKey>,
+    ) -> BTreeMap<TransactionKey, Option<TransactionReport>> {
+        let keys = Vec::from_iter(keys);
+        let of_shards = keys.chunk_by(|one, other| one.shard == other.shard);
+        let asked = Vec::from_iter(of_shards.flat_map(|of_shard| of_shard.chunks(ITEMS_PER_QUESTION)));
+        let mut questions = Vec::new();
+        for some in &asked {
+            questions.push(self.list_shard(some[0].shard, TransactionFilter::Keys(some.iter().copied().collect())));
+        }
+
+        let mut found = BTreeMap::new();
+        for (some, answer) in asked.iter().zip(join_all(questions).await) {
+            if let Ok(ShardTransactions { rows, is_cut: false }) = answer {
+                found.extend(some.iter().map(|key| (*key, None)));
+                found.extend(rows.into_iter().map(|(key, report)| (key, Some(report))));
+            }
+        }
+        found
+    }
+
+    pub(super) async fn list_shard(
+        &self,
+        shard: i32,
+        filter: TransactionFilter,
+    ) -> Result<ShardTransactions, AskError> {
+        let group = shard_group(&self.image(), shard).ok_or(AskError::NoLeader)?;
+        self.ask_leader(group, ListTransactions { shard, filter }).await
+    }
+
+    pub(super) async fn list_here(
+        &self,
+        shard: i32,
+        filter: &TransactionFilter,
+    ) -> Result<ShardTransactions, CoordinatorError> {
+        let image = self.image();
+        let local = shard_group(&image, shard).and_then(|group| self.router.local(group));
+        let local = local.ok_or(CoordinatorError::NotCoordinator)?;
+        read_confirmed(&local, |machine| self.list_ids(&image, machine, shard, filter)).await
+    }
+
+    fn list_ids(
+        &self,
+        image: &Image,
+        machine: &CoordinatorMachine,
+        shard: i32,
+        filter: &TransactionFilter,
+    ) -> ShardTransactions {
+        let none = Participants::default();
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        for (id, known) in machine.transactions() {
+            // An end that uses up the epochs has given the id a new producer already.
+            let writer = known.marker().map_or(known.producer, |marker| marker.producer);
+            let key = TransactionKey { shard, producer_id: writer.id, number: known.number };
+            let participants = match filter {
+                TransactionFilter::All => &known.participants,
+                TransactionFilter::Unfinished if known.state.is_unfinished() => &known.participants,
+                TransactionFilter::Id(wanted) if wanted == id => &known.participants,
+                TransactionFilter::Keys(keys) if known.state.is_unfinished() && keys.contains(&key) => &none,
+                _ => continue,
+            };
+            if bytes > LIST_BYTES_MAX {
+                return ShardTransactions { rows, is_cut: true };
+            }
+
+            let report = self.report_of_id(image, id, known, participants);
+            bytes += stored(&Named(&report));
+            rows.push((key, report));
+        }
+        ShardTransactions { rows, is_cut: false }
+    }
+
+    fn report_of_id(
+        &self,
+        image: &Image,
+        id: &str,
+        known: &Transaction,
+        participants: &Participants,
+    ) -> TransactionReport {
+        let mut partitions = Vec::new();
+        for spot in &participants.partitions {
+            if let Some(topic) = image.topic_by_id(spot.topic) {
+                partitions.push(TransactionPartition { topic: topic.name.clone(), partition: spot.partition.0 });
+            }
+        }
+        partitions.sort();
+
+        let started_ms = known.state.is_unfinished().then_some(known.started_ms);
+        TransactionReport {
+            id: id.to_owned(),
+            state: known.state.name().to_owned(),
+            coordinator: self.node_id(),
+            producer_id: known.producer.id,
+            producer_epoch: known.producer.epoch,
+            timeout_ms: known.timeout_ms,
+            started_ms,
+            age_ms: started_ms.map(|started_ms| self.clock.wall_ms().saturating_sub(started_ms).max(0)),
+            partitions,
+            groups: participants.groups.iter().cloned().collect(),
+        }
+    }
+
+    /// Leaves out the topics and groups that the caller may not describe.
+    pub(super) fn shown_to(&self, caller: &Caller, mut report: TransactionReport) -> TransactionReport {
+        let access = self.0.cluster.access();
+        report.partitions.retain(|one| access.may(caller, Operation::Describe, &Resource::topic(&one.topic)));
+        report.groups.retain(|group| access.may(caller, Operation::Describe, &Resource::group(group)));
+        report
+    }
+
+    fn all_shown_to(&self, caller: &Caller, mut reports: Vec<TransactionReport>) -> Vec<TransactionReport> {
+        let access = self.0.cluster.access();
+        reports.retain(|report| access.may(caller, Operation::Describe, &TransactionalId(&report.id)));
+        reports.into_iter().map(|report| self.shown_to(caller, report)).collect()
+    }
+}
+
+fn shard_group(image: &Image, shard: i32) -> Option<GroupId> {
+    Some(image.topic(CONSUMER_OFFSETS)?.partition(PartitionIndex(shard))?.group)
+}
+
+fn lacks(reasons: &[String]) -> Option<String> {
+    (!reasons.is_empty()).then(|| format!("transactions may be missing: {}", reasons.join("; ")))
+}
