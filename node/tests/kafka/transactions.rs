@@ -305,6 +305,8 @@ async fn what_arrives_after_the_marker_opens_no_transaction() {
         let late_batches = [producer.batch(0, "late"), producer.batch(1, "late and first")];
         let late_offset = producer.offset(2);
         assert_eq!(producer.abort().await, OK);
+        assert!(committed(&nodes, 0).await.is_empty());
+        assert_eq!(stable_offset(&nodes[0]).await, -1);
 
         for late in &late_batches {
             assert_eq!(producer.send(&nodes, late).await, refusal);
@@ -383,14 +385,14 @@ async fn an_operator_finds_a_transaction_and_aborts_all_of_it() {
     let all = ListTransactionsRequest::default();
     let ongoing = vec![Str::from_static("Ongoing")];
     for (version, request, expected) in [
-        (0, all.clone(), &["idle", "tx"][..]),
-        (0, ListTransactionsRequest { state_filters: ongoing, ..all.clone() }, &["tx"]),
-        (0, ListTransactionsRequest { producer_id_filters: vec![idle.id], ..all.clone() }, &["idle"]),
-        (1, ListTransactionsRequest { duration_filter: 3_600_000, ..all.clone() }, &[]),
+        (0, all.clone(), vec!["idle", "tx"]),
+        (0, ListTransactionsRequest { state_filters: ongoing, ..all.clone() }, vec!["tx"]),
+        (0, ListTransactionsRequest { producer_id_filters: vec![idle.id], ..all.clone() }, vec!["idle"]),
+        (1, ListTransactionsRequest { duration_filter: 3_600_000, ..all.clone() }, vec![]),
         (
             2,
             ListTransactionsRequest { transactional_id_pattern: Some(Str::from_static("t.|i")), ..all.clone() },
-            &["tx"],
+            vec!["tx"],
         ),
     ] {
         assert_eq!(listed(&mut client, version, &request).await, expected, "{request:?}");
@@ -422,14 +424,15 @@ async fn every_version_refuses_a_user_without_the_transactional_id() {
 
     for version in 0..=6 {
         producer.version = version;
-        (producer.id, producer.epoch) = (-1, -1);
+        producer.go_on_as(-1, -1);
         assert_eq!(producer.init().await, FORBIDDEN);
-        (producer.id, producer.epoch) = (owner.id, owner.epoch);
+        producer.go_on_as(owner.id, owner.epoch);
         assert_eq!(producer.add(&[0, 9]).await, [FORBIDDEN; 2]);
         assert_eq!(producer.add_group().await, FORBIDDEN);
         let offset = producer.offset(1);
         assert_eq!(producer.send_offset(&offset).await, FORBIDDEN);
-        let (request, produce_version) = (producer.batch(0, "a"), producer.produce_version());
+        let request = producer.batch(0, "a");
+        let produce_version = producer.produce_version();
         assert_eq!(error(produced(&producer.client.call(produce_version, &request).await).error_code), FORBIDDEN);
         assert_eq!(producer.abort().await, FORBIDDEN);
     }
@@ -451,7 +454,7 @@ async fn a_cluster_at_level_4_refuses_a_transactional_id_for_good() {
     assert_eq!(error(found.error_code), REFUSED);
     assert!(found.error_message.is_some_and(|words| words.as_str().contains("finalize")));
     assert_eq!(producer.init().await, REFUSED);
-    (producer.id, producer.epoch) = (7, 0);
+    producer.go_on_as(7, 0);
     let request = producer.batch(0, "a");
     assert_eq!(producer.send(&nodes, &request).await, REFUSED);
 }

@@ -109,7 +109,7 @@ impl Producer {
         error(response.error_code)
     }
 
-    fn go_on_as(&mut self, id: i64, epoch: i16) {
+    pub fn go_on_as(&mut self, id: i64, epoch: i16) {
         self.id = id;
         self.epoch = epoch;
         self.sequences.clear();
