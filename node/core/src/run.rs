@@ -6,6 +6,8 @@ mod membership;
 mod parts;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transaction_tests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ use crate::seams::formats::Formats;
 use crate::seams::{EngineFactory, SystemClock, TcpNet};
 
 /// Both in the runtime's paused time.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 struct OneDisk(SimDisk);
@@ -43,7 +43,7 @@ async fn start() -> Node {
     start_on(SimDisk::new(1)).await
 }
 
-async fn start_on(disk: SimDisk) -> Node {
+pub(super) async fn start_on(disk: SimDisk) -> Node {
     let free = Listener { bind: "127.0.0.1:0".parse().unwrap(), advertise: None };
     let amqp = Amqp { bind: Some(free.bind), ..Amqp::default() };
     let config = Config {
@@ -101,7 +101,7 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     rooms.cluster.readiness().ready.then_some(())
 }
 
-async fn use_until_it_serves(rooms: &Rooms) {
+pub(super) async fn use_until_it_serves(rooms: &Rooms) {
     loop {
         sleep(Duration::from_millis(100)).await;
         if let Ok(Some(())) = timeout(ATTEMPT, try_to_use(rooms)).await {

@@ -39,7 +39,6 @@ pub(super) fn code(call: &Call, error: &TransactionError) -> ErrorCode {
         // Every client treats this code as final, where others would make it wait for ever.
         TransactionError::Coordinator(CoordinatorError::Level(_)) => ErrorCode::TransactionalIdAuthorizationFailed,
         TransactionError::Coordinator(denied) => groups::code(denied),
-        TransactionError::InvalidId => ErrorCode::InvalidRequest,
         TransactionError::Unverified | TransactionError::Log(_) => ErrorCode::CoordinatorNotAvailable,
     };
     in_version(call.api, call.version, code)
