@@ -410,7 +410,7 @@ async fn an_operator_finds_a_transaction_and_aborts_all_of_it() {
     assert_eq!(write_marker(&mut producer, 1, true).await, ErrorCode::InvalidRequest);
     assert_eq!(write_marker(&mut producer, 2, false).await, OK);
     assert!(committed(&nodes, 0).await.is_empty() && committed(&nodes, 1).await.is_empty());
-    assert_eq!(write_marker(&mut producer, 1, false).await, ErrorCode::InvalidTxnState);
+    assert_eq!(write_marker(&mut producer, 1, false).await, OK, "a repeated abort succeeds");
     assert_eq!(producer.commit().await, ErrorCode::ProducerFenced);
 }
 

@@ -24,6 +24,7 @@ pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
         CoordinatorError::LongMemberId => ErrorCode::InvalidRequest,
         CoordinatorError::Level(_) => ErrorCode::UnsupportedVersion,
         CoordinatorError::Refused(code) => refusal(*code),
+        CoordinatorError::Transaction(code) => ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::InvalidTxnState),
     }
 }
 

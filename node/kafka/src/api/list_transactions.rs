@@ -2,7 +2,7 @@
 //! producer (KIP-664), by the age of their transaction (KIP-994), and by a pattern (KIP-1152).
 use std::collections::BTreeSet;
 
-use node_core::groups::{TransactionReport, whole_match};
+use node_core::groups::{TransactionReport, compile_pattern};
 use wire::kafka::messages::list_transactions::TransactionState;
 use wire::kafka::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use wire::kafka::{ErrorCode, Str};
@@ -35,7 +35,7 @@ pub(crate) async fn answer(call: Call, request: ListTransactionsRequest) -> List
 
 async fn list(call: &Call, request: &ListTransactionsRequest) -> Result<Vec<TransactionState>, ErrorCode> {
     let pattern = request.transactional_id_pattern.as_ref().map(Str::as_str).filter(|pattern| !pattern.is_empty());
-    let pattern = pattern.map(whole_match).transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    let pattern = pattern.map(compile_pattern).transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let states: BTreeSet<&str> = request.state_filters.iter().map(Str::as_str).collect();
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
     let is_wanted = |report: &TransactionReport| {

@@ -35,11 +35,10 @@ pub(super) fn refusal(call: &Call, error: &TransactionError) -> KafkaError {
 
 pub(super) fn code(call: &Call, error: &TransactionError) -> ErrorCode {
     let code = match error {
-        TransactionError::Refused(code) => ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::InvalidTxnState),
+        TransactionError::Refused(code) => groups::code(&CoordinatorError::Transaction(*code)),
         // Every client treats this code as final, where others would make it wait for ever.
         TransactionError::Coordinator(CoordinatorError::Level(_)) => ErrorCode::TransactionalIdAuthorizationFailed,
         TransactionError::Coordinator(denied) => groups::code(denied),
-        TransactionError::InvalidId => ErrorCode::InvalidRequest,
         TransactionError::Unverified | TransactionError::Log(_) => ErrorCode::CoordinatorNotAvailable,
     };
     in_version(call.api, call.version, code)

@@ -50,8 +50,10 @@ async fn abort(call: &Call, marker: &WritableTxnMarker, topic: &Str, index: i32)
             call.note_change([format!("producer {} in {topic}-{index}", producer.id)]);
             Ok(())
         }
+        // As in Kafka, so that a repeated request succeeds.
+        Err(NotAborted::NotOpen) => Ok(()),
         Err(NotAborted::UnknownId) => Err(ErrorCode::InvalidProducerIdMapping),
-        Err(NotAborted::NotOpen | NotAborted::Committed) => Err(ErrorCode::InvalidTxnState),
+        Err(NotAborted::Committed) => Err(ErrorCode::InvalidTxnState),
         Err(NotAborted::OtherEpoch) => Err(ErrorCode::InvalidProducerEpoch),
         Err(NotAborted::Forbidden(_)) => Err(ErrorCode::ClusterAuthorizationFailed),
         Err(NotAborted::NotLeader) => Err(ErrorCode::NotLeaderOrFollower),

@@ -74,7 +74,7 @@ impl Groups {
     }
 
     /// As in Kafka, either of two rights on the cluster is enough.
-    fn may_abort(&self, caller: &Caller) -> Result<(), Forbidden> {
+    pub fn may_abort(&self, caller: &Caller) -> Result<(), Forbidden> {
         let access = self.0.cluster.access();
         if access.has_rights(caller, Operation::ClusterAction, &Resource::CLUSTER) {
             return Ok(());
