@@ -30,7 +30,7 @@ pub use crate::peer::transactions::{
     PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
 };
 pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
-pub use coordinator::subscriptions::compile as whole_match;
+pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 pub use transactions::{InitProducer, NotAborted, ProducerCall, TransactionError, TransactionalProduce};
