@@ -44,6 +44,13 @@ pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of a group id, member id or instance id. Kafka limits only `group.instance.id`, to 249. A consumer-protocol
 /// group stores a member's id once for each of its partitions.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+/// Transactional ids of one shard, each of up to [`GROUP_ID_BYTES_MAX`] bytes. Flink uses a new one for each checkpoint.
+pub const TRANSACTIONAL_IDS_PER_SHARD: usize = 50_000;
+/// Partitions and groups of one transaction. Each gets a marker.
+pub const TRANSACTION_PARTICIPANTS_MAX: usize = 10_000;
+/// Producers whose latest marker the shard of a group remembers, with up to 128 bytes each. Apply reads this, so it
+/// never changes.
+pub const ENDED_PRODUCERS_PER_SHARD: usize = 10_000;
 /// Bytes of a shard above which no group is created. The default limits on offsets and groups stay below it with names
 /// of 30 bytes. A shard is one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const SHARD_BYTES_MAX: usize = 96 * 1024 * 1024;
@@ -136,6 +143,15 @@ pub const PRODUCER_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.
 pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
+/// Open transactions of one partition. Their producers are never forgotten, so half of the places stay for others.
+pub const OPEN_TRANSACTIONS_MAX: usize = PRODUCERS_PER_PARTITION_MAX / 2;
+/// Bytes of a producer's transaction in a checkpoint, at most.
+pub const TRANSACTION_ROW_BYTES: usize = 72;
+/// Aborted transactions of one partition, about 100 bytes each, from which its leader begins no transaction.
+/// Replicas differ in their number, so apply never reads this limit.
+pub const ABORTED_TRANSACTIONS_MAX: usize = 250_000;
+/// Aborted transactions from which a relocation drops their records, in any topic.
+pub const ABORTED_TRANSACTIONS_RELOCATED: usize = ABORTED_TRANSACTIONS_MAX / 2;
 
 /// Bytes of the per-message state of a log's queue, stream and named cursors together: ten for each time. Beyond it no
 /// state is added, but messages can still be acknowledged. A checkpoint holds it all, at most 1.5 times as large.
@@ -237,7 +253,7 @@ const _: () = assert!(CURSOR_BYTES_PUBLISHED < CURSOR_BYTES_FAILED && CURSOR_BYT
 const _: () = assert!(
     CURSOR_BYTES_MAX / 2 * 3 * CURSORS_PER_LOG_MAX
         + RECENT_KEYS_MAX * 32
-        + PRODUCERS_PER_PARTITION_MAX * (48 + 19 * PRODUCER_BATCHES_KEPT)
+        + PRODUCERS_PER_PARTITION_MAX * (48 + 19 * PRODUCER_BATCHES_KEPT + TRANSACTION_ROW_BYTES)
         + SOURCES_MAX * 32
         + 100_000 * 20
         < SNAPSHOT_BYTES_MAX
@@ -245,7 +261,7 @@ const _: () = assert!(
 const _: () = assert!(COMMAND_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(SHARD_BYTES_MAX < SHARD_BYTES_LAST && IMAGE_BYTES_MAX < IMAGE_BYTES_LAST);
 const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX + RULES_BYTES_MAX < SNAPSHOT_BYTES_MAX);
-const _: () = assert!(SHARD_BYTES_LAST < SNAPSHOT_BYTES_MAX);
+const _: () = assert!(SHARD_BYTES_LAST + ENDED_PRODUCERS_PER_SHARD * 128 < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);
 // What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed

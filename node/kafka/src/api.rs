@@ -8,12 +8,15 @@ use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use node_core::access::{Action, Permit};
 use node_core::base::PartitionRef;
+use node_core::log::Isolation;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
 use super::errors::KafkaError;
 
 mod acls;
+pub(super) mod add_offsets_to_txn;
+pub(super) mod add_partitions_to_txn;
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
 pub(super) mod alter_user_scram_credentials;
@@ -38,8 +41,10 @@ pub(super) mod describe_log_dirs;
 pub(super) mod describe_producers;
 pub(super) mod describe_quorum;
 pub(super) mod describe_topic_partitions;
+pub(super) mod describe_transactions;
 pub(super) mod describe_user_scram_credentials;
 pub(super) mod elect_leaders;
+pub(super) mod end_txn;
 pub(super) mod fetch;
 pub(super) mod find_coordinator;
 mod groups;
@@ -52,6 +57,7 @@ pub(super) mod list_config_resources;
 pub(super) mod list_groups;
 pub(super) mod list_offsets;
 pub(super) mod list_partition_reassignments;
+pub(super) mod list_transactions;
 mod loggers;
 pub(super) mod metadata;
 pub(super) mod offset_commit;
@@ -60,7 +66,10 @@ pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 pub(super) mod produce;
 pub(super) mod sync_group;
+mod transactions;
+pub(super) mod txn_offset_commit;
 pub(super) mod update_features;
+pub(super) mod write_txn_markers;
 
 /// Node, leader and epoch numbers that are unknown.
 pub(super) const NONE: i32 = -1;
@@ -131,6 +140,12 @@ fn scram_mechanism(algorithm: Algorithm) -> i8 {
 /// The client's leader epoch, if it sent one (KIP-320).
 fn epoch(sent: i32) -> Option<i32> {
     (sent >= 0).then_some(sent)
+}
+
+/// A request's `isolation_level`.
+fn isolation(level: i8) -> Isolation {
+    const READ_COMMITTED: i8 = 1;
+    if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
 /// The endpoints of the leaders that a response names (KIP-951). `make` builds the response's own endpoint type.
