@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::GroupId;
 use node_core::access::{Caller, Read};
 use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{LogState, RecordFilter, RecordView, ReplicaState, Search, SearchError, Tail};
+use node_core::log::{LabelledRecord, LogState, RecordFilter, ReplicaState, Search, SearchError, Tail};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -49,7 +49,7 @@ struct LeaderReport {
     start: i64,
     /// The offset after the last committed record.
     end: i64,
-    /// The offset of the requested position.
+    /// The offset of the requested position. `latest` and times stop before the oldest open transaction.
     offset: i64,
     /// The size of the leader's log in bytes.
     bytes: u64,
@@ -88,7 +88,7 @@ pub struct RecordSearch {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct FoundRecords {
     /// The matching records, by partition and offset. A step ends after a short time, so it may find none.
-    records: Vec<RecordView>,
+    records: Vec<LabelledRecord>,
     /// The parameter `resume` for the next step; null once the search is complete.
     resume: Option<String>,
 }
@@ -108,7 +108,7 @@ pub struct Following {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NewestRecords {
     /// At most 50 records, newest first. A partition whose leader does not answer is left for the next request.
-    records: Vec<RecordView>,
+    records: Vec<LabelledRecord>,
     /// The parameter `resume` for the next request.
     resume: String,
 }
@@ -193,13 +193,13 @@ pub async fn tail(
 /// One record, as Kafka and AMQP clients see it
 #[utoipa::path(get, path = "/v1/topics/{topic}/partitions/{partition}/records/{offset}", tag = "topics",
     params(("topic" = String, Path, description = "The topic's name"), ("partition" = u32, Path, description = "The partition's index, from 0"), ("offset" = i64, Path, description = "The record's offset")),
-    responses((status = 200, description = "The record", body = RecordView),
+    responses((status = 200, description = "The record", body = LabelledRecord),
         (status = "default", description = "The record does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn record(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     InPath((topic, partition, offset)): InPath<(String, usize, i64)>,
-) -> Result<Json<RecordView>, Problem> {
+) -> Result<Json<LabelledRecord>, Problem> {
     let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
     Ok(Json(rooms.log.record(&topic, partition, offset).await?))
 }

@@ -184,12 +184,12 @@ async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<(
     Ok(())
 }
 
-/// The number of offsets between the start and the end of all partitions.
+/// The number of offsets in all partitions, those of open transactions included.
 async fn count_offsets(client: &Client, topic: &str) -> Result<u64, Error> {
     let partitions = client.partitions(topic, false).await?;
     let counts = partitions.into_iter().map(async |partition| {
         let start = client.await_offset(topic, partition, SeekTo::Start).await?;
-        let end = client.await_offset(topic, partition, SeekTo::End).await?;
+        let end = client.await_offset(topic, partition, SeekTo::Offset(i64::MAX)).await?;
         Ok::<u64, Error>(end.abs_diff(start))
     });
     Ok(try_join_all(counts).await?.into_iter().sum())

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::cursors::StreamHandle;
-use node_core::log::{LastDeath, RecordView};
+use node_core::log::{LabelledRecord, LastDeath, Uncommitted};
 use node_core::queues::{EntryForm, EntryReport};
 
 use super::failure::Result;
@@ -78,23 +78,31 @@ pub fn heads(entries: Option<&Entries>) -> &'static [&'static str] {
 }
 
 /// A row for each record, but none for a deleted entry, which a scan of the log still finds.
-pub async fn rows(request: &Request, topic: &Topic, records: &[RecordView]) -> Result<Vec<Markup>> {
+pub async fn rows(request: &Request, topic: &Topic, records: &[LabelledRecord]) -> Result<Vec<Markup>> {
     let Some(entries) = Entries::of(request, topic) else {
         return Ok(records.iter().map(|record| row(&topic.name, record)).collect());
     };
-    let offsets: Vec<i64> = records.iter().map(|record| record.offset).collect();
+    let offsets: Vec<i64> = records.iter().map(|record| record.view.offset).collect();
     let found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
-    Ok(records.iter().filter_map(|record| found.get(&record.offset)).map(|entry| entries.row(entry)).collect())
+    Ok(records.iter().filter_map(|record| found.get(&record.view.offset)).map(|entry| entries.row(entry)).collect())
 }
 
-fn row(topic: &str, record: &RecordView) -> Markup {
+fn row(topic: &str, labelled: &LabelledRecord) -> Markup {
+    let record = &labelled.view;
     html! {
         tr.record {
             td.number { (record.partition) }
             td.number { a href=(record_url(topic, record.partition, record.offset)) { (record.offset) } }
             td.time { (time(record.timestamp_ms)) }
             td.key { (nullable(record.key.as_deref())) }
-            td.value { (nullable(record.value.as_deref())) }
+            td.value {
+                @match labelled.transaction {
+                    Some(Uncommitted::Open) => { (badge("warn", "open")) " " }
+                    Some(Uncommitted::Aborted) => { (badge("bad", "aborted")) " " }
+                    None => {}
+                }
+                (nullable(record.value.as_deref()))
+            }
             (numbers(&[bytes(record.value_bytes)]))
         }
     }

@@ -167,7 +167,8 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
     let Rooms { log, groups, queues, monitor, .. } = rooms;
     Ok(match request {
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
-        Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?),
+        Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?.map(|record| record.view)),
+        Request::LabelledScan(scan) => Response::LabelledScan(Report(log.scan_here(scan).await?)),
         Request::Value { log: group, offset, from, count } => {
             Response::Value(log.value_here(group, offset, from, count).await?)
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use node_core::config::units::SeekTo;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use wire::kafka::batch::read_batches;
 
 use super::cluster::Target;
 use super::load::Load;
@@ -142,12 +141,9 @@ async fn drain(
         for partition in round(&client, &left, WAIT).await? {
             let position = left.iter_mut().find(|position| position.partition == partition.partition);
             let Some(position) = position else { continue };
-            for batch in read_batches(partition.batches) {
-                let batch = batch?;
-                let header = batch.header();
-                let records = u64::try_from(header.record_count).unwrap_or(0);
+            for batch in partition.committed_batches(position)? {
+                let records = u64::try_from(batch.header().record_count).unwrap_or(0);
                 meter.count(records, records * record_bytes, None);
-                position.offset = header.base_offset + i64::from(header.last_offset_delta) + 1;
             }
         }
     }

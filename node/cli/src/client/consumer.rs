@@ -1,12 +1,13 @@
 //! Reads partitions by assignment, without a group. Owns nothing: positions belong to the caller.
-//! Invariant: records below the asked offset, which the first batch may hold, are not given out.
+//! Invariant: only committed records are given out, and none below the asked offset, which the first batch may hold.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use node_core::config::units::SeekTo;
 use wire::kafka::ErrorCode;
-use wire::kafka::batch::{Record, read_batches};
+use wire::kafka::batch::{Batch, Marker, Record, read_batches};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
@@ -17,6 +18,9 @@ use super::{Backoff, COMMAND_TIMEOUT, Client, Error, text};
 pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
 const FETCH_BYTES: i32 = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
+/// Kafka's isolation levels.
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
 
 /// The next offset to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,31 +37,57 @@ pub struct Fetched {
     /// End of what is committed.
     pub high_watermark: i64,
     /// Record batches as they came.
-    pub batches: Bytes,
+    batches: Bytes,
+    /// The producer id and the first offset of each aborted transaction among the batches.
+    aborted: BTreeSet<(i64, i64)>,
 }
 
 impl Fetched {
     /// The records from `position` on; advances `position` past the last one.
     pub fn records(&self, position: &mut Position) -> Result<Vec<Record>, Error> {
+        let from = position.offset;
         let mut records = Vec::new();
-        for batch in read_batches(self.batches.clone()) {
-            let batch = batch?;
+        for batch in self.committed_batches(position)? {
             for record in batch.records(UNPACKED_BYTES_MAX)? {
                 let record = record?;
-                if record.offset >= position.offset {
+                if record.offset >= from {
                     records.push(record);
                 }
             }
-            let header = batch.header();
-            position.offset = position.offset.max(header.base_offset + i64::from(header.last_offset_delta) + 1);
         }
         Ok(records)
+    }
+
+    /// The batches that are neither markers nor aborted; advances `position` past those too.
+    pub fn committed_batches(&self, position: &mut Position) -> Result<Vec<Batch>, Error> {
+        let mut aborted = self.aborted.clone();
+        let mut committed = Vec::new();
+        for batch in read_batches(self.batches.clone()) {
+            let batch = batch?;
+            let header = *batch.header();
+            let next = header.base_offset + i64::from(header.last_offset_delta) + 1;
+            position.offset = position.offset.max(next);
+
+            let begun = aborted.range((header.producer_id, i64::MIN)..(header.producer_id, next)).next().copied();
+            match begun.filter(|_| header.is_transactional()) {
+                None if !header.is_control() => committed.push(batch),
+                Some(ended) if Marker::read(&batch).is_some_and(|marker| !marker.is_commit) => {
+                    aborted.remove(&ended);
+                }
+                _ => {}
+            }
+        }
+        Ok(committed)
     }
 }
 
 impl Client {
-    /// The offset at which reading starts.
+    /// The offset at which reading starts. The end and a time stop before the oldest open transaction.
     pub async fn offset(&self, topic: &str, partition: i32, start: SeekTo) -> Result<i64, Error> {
+        self.list_offset(topic, partition, start, READ_COMMITTED).await
+    }
+
+    async fn list_offset(&self, topic: &str, partition: i32, start: SeekTo, isolation_level: i8) -> Result<i64, Error> {
         let timestamp = match start {
             SeekTo::Offset(offset) => return Ok(offset),
             SeekTo::Start => -2,
@@ -66,7 +96,8 @@ impl Client {
         };
         let asked = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let named = ListOffsetsTopic { name: text(topic), partitions: vec![asked], ..Default::default() };
-        let request = ListOffsetsRequest { topics: vec![named], timeout_ms: 10_000, ..Default::default() };
+        let request =
+            ListOffsetsRequest { isolation_level, topics: vec![named], timeout_ms: 10_000, ..Default::default() };
         let response = self.leader(topic, partition).await?.call(&request).await?;
         let answer = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or(Error::NoLeader)?;
         if Error::check(answer.error_code).is_err_and(|error| error.is_retriable()) {
@@ -74,7 +105,7 @@ impl Client {
         }
         Error::check(answer.error_code)?;
         if answer.offset < 0 {
-            return Box::pin(self.offset(topic, partition, SeekTo::End)).await;
+            return Box::pin(self.list_offset(topic, partition, SeekTo::End, isolation_level)).await;
         }
         Ok(answer.offset)
     }
@@ -82,8 +113,8 @@ impl Client {
     /// Like [`Self::offset`], but retries through elections. An offset outside the log becomes the nearer end.
     pub async fn await_offset(&self, topic: &str, partition: i32, start: SeekTo) -> Result<i64, Error> {
         let mut backoff = Backoff::new(COMMAND_TIMEOUT * 2);
-        let mut find = async |start| loop {
-            match self.offset(topic, partition, start).await {
+        let mut find = async |start, isolation_level| loop {
+            match self.list_offset(topic, partition, start, isolation_level).await {
                 Err(error) if error.is_retriable() => {
                     self.forget_leader(topic, partition);
                     backoff.pause(error).await?;
@@ -92,8 +123,11 @@ impl Client {
             }
         };
         match start {
-            SeekTo::Offset(offset) => Ok(offset.max(find(SeekTo::Start).await?).min(find(SeekTo::End).await?)),
-            _ => find(start).await,
+            SeekTo::Offset(offset) => {
+                let first = find(SeekTo::Start, READ_UNCOMMITTED).await?;
+                Ok(offset.max(first).min(find(SeekTo::End, READ_UNCOMMITTED).await?))
+            }
+            _ => find(start, READ_COMMITTED).await,
         }
     }
 
@@ -112,6 +146,7 @@ impl Client {
         let request = FetchRequest {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
+            isolation_level: READ_COMMITTED,
             max_bytes: FETCH_BYTES,
             topics: vec![FetchTopic { topic: text(&first.topic), partitions, ..Default::default() }],
             ..Default::default()
@@ -125,6 +160,12 @@ impl Client {
                     partition: answer.partition_index,
                     high_watermark: answer.high_watermark,
                     batches: answer.records.unwrap_or_default(),
+                    aborted: answer
+                        .aborted_transactions
+                        .iter()
+                        .flatten()
+                        .map(|it| (it.producer_id, it.first_offset))
+                        .collect(),
                 }),
                 Err(Error::Code { code: ErrorCode::OffsetNotAvailable, .. }) => {}
                 Err(error) if error.is_retriable() => self.forget_leader(&first.topic, answer.partition_index),
@@ -150,5 +191,39 @@ impl Client {
             groups.entry(leader).or_default().push(position);
         }
         Ok(groups.into_values().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::compression::Compression;
+    use wire::kafka::batch::BatchBuilder;
+
+    use super::*;
+
+    fn data(producer_id: i64) -> Bytes {
+        let mut batch = BatchBuilder::new(Compression::None).producer(producer_id, 0, 0).transactional();
+        batch.push(0, None, None);
+        batch.build().unwrap()
+    }
+
+    fn marker(producer_id: i64, is_commit: bool) -> Bytes {
+        Marker { producer_id, producer_epoch: 0, is_commit, coordinator_epoch: 0 }.build(0)
+    }
+
+    /// Kafka sends aborted batches in the middle of a response too.
+    #[test]
+    fn a_producers_batches_are_left_out_from_the_listed_offset_to_its_abort_marker() {
+        let log = [data(7), marker(7, true), data(7), data(8), marker(7, false), data(7), marker(7, true), data(7)];
+        let mut batches = Vec::new();
+        for (offset, mut bytes) in (0..).zip(log) {
+            batches.extend_from_slice(&Batch::take(&mut bytes).unwrap().placed(offset, 0));
+        }
+        let aborted = BTreeSet::from([(7, 2), (7, 7)]);
+        let fetched = Fetched { partition: 0, high_watermark: 10, batches: batches.into(), aborted };
+
+        let mut position = Position { topic: "t".to_owned(), partition: 0, offset: 0 };
+        let offsets: Vec<i64> = fetched.records(&mut position).unwrap().iter().map(|record| record.offset).collect();
+        assert_eq!((offsets, position.offset), (vec![0, 3, 5], 8));
     }
 }

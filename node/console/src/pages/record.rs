@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use model::controller::Topic;
 use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
-use node_core::log::RecordView;
+use node_core::log::{LabelledRecord, RecordView, Uncommitted};
 use node_core::queues::{EntryForm, EntryReport};
 use serde_json::Value;
 
@@ -31,7 +31,7 @@ const DEATHS: &str = "header x-death";
 
 pub async fn page(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
-    let (index, mut record) = find(request, &topic).await?;
+    let (index, LabelledRecord { view: mut record, transaction }) = find(request, &topic).await?;
     let (value, state) = tokio::join!(
         request.rooms.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
         request.rooms.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
@@ -56,6 +56,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     }
 
     let body = html! {
+        (uncommitted(transaction))
         (own_view)
         @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
         @if let Err(error) = &value { (incomplete(Some(&format!("the body is shown as text only: {error}")))) }
@@ -83,7 +84,8 @@ pub async fn page(request: &Request) -> Result<Page> {
 /// The whole body, byte for byte. The media type never follows the record's own, so no browser runs what it gets.
 pub async fn download(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
-    let (index, RecordView { partition, offset, value_bytes, .. }) = find(request, &topic).await?;
+    let (index, record) = find(request, &topic).await?;
+    let RecordView { partition, offset, value_bytes, .. } = record.view;
 
     let source = (request.rooms.clone(), request.caller.clone(), Arc::clone(&topic));
     let parts = futures::stream::try_unfold(0, move |from| {
@@ -110,7 +112,7 @@ pub async fn download(request: &Request) -> Result<Page> {
 }
 
 /// The record at `offset`, or the nearest one that is `older` or `newer` than a place: compaction leaves gaps.
-async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(usize, RecordView)> {
+async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(usize, LabelledRecord)> {
     let partition = request.number("partition")?.unwrap_or(0);
     let mut offset = request.number("offset")?.unwrap_or(0);
     if let Some((towards, place)) = turn(request) {
@@ -118,11 +120,21 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
         if let Some(failure) = found.failure {
             return Err(failure.into());
         }
-        offset = found.records.pop().ok_or_else(|| Failure::missing("further record beside offset", place))?.offset;
+        offset =
+            found.records.pop().ok_or_else(|| Failure::missing("further record beside offset", place))?.view.offset;
     }
 
     let record = request.rooms.log.record(topic, partition, offset).await?;
     Ok((partition, record))
+}
+
+fn uncommitted(transaction: Option<Uncommitted>) -> Markup {
+    let (state, effect) = match transaction {
+        Some(Uncommitted::Open) => ("open", "Readers of committed records wait for its end."),
+        Some(Uncommitted::Aborted) => ("aborted", "Only Kafka's consumers with read_uncommitted get the record."),
+        None => return html! {},
+    };
+    html! { p.notice.warn { b { "This record's transaction is " (state) "." } " " (effect) } }
 }
 
 fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {

@@ -1,6 +1,7 @@
 //! The requests of the operator's tools, and their responses.
 use model::assign::Spot;
 use model::coordinator::Offset;
+use model::named::Report;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 
 use super::{check, pin, variants};
@@ -34,6 +35,9 @@ fn requests() {
             DeleteGroup: Request::DeleteGroup("readers".into());
             History: Request::History(ChartTarget::Cluster, Span::Hour), Request::History(ChartTarget::Cluster, Span::Day);
             Value: Request::Value { log: LOG, offset: 5, from: 3, count: 20 };
+            LabelledScan: Request::LabelledScan(Scan {
+                log: LOG, from: SeekTo::Start, filter: RecordFilter::default(), count: 1, in_detail: false,
+            });
         });
         variants!(golden, ChartTarget as Subject {
             Cluster: ChartTarget::Cluster;
@@ -70,6 +74,8 @@ fn responses() {
             amqp: vec![RecordField { name: "exchange".into(), value: "x".into() }],
             death: Some(LastDeath { queue: "q".into(), reason: "expired".into() }),
         };
+        let label = |transaction| LabelledRecord { view: record.clone(), transaction };
+        let labelled = [None, Some(Uncommitted::Open), Some(Uncommitted::Aborted)].map(label).to_vec();
         let holder = ConsumerKey { gateway: NodeId(2), number: 3 };
         let peeked =
             Peeked { offset: 2, state: PeekState::Unacked, failures: 1, not_before: None, expires_at: None, part: 0 };
@@ -90,6 +96,7 @@ fn responses() {
             Done: Response::Done;
             History: Response::History(Series { first: 300, points: vec![point], is_partial: true });
             Value: Response::Value(Some(vec![1, 255]));
+            LabelledScan: Response::LabelledScan(Report(Scanned { records: labelled, start: 1, next: 3, end: 9 }));
         });
     });
 }

@@ -131,11 +131,22 @@ impl Groups {
         groups.into_iter().map(|report| report.group).collect()
     }
 
-    /// The groups that this node coordinates, with lags in records only. No leader reads its log for that.
+    /// The groups that this node coordinates, with lags in records only. No leader reads its log for that, unless
+    /// transactions are in use: only the log tells a marker from a record.
     pub(crate) async fn record_lags_here(&self) -> Vec<ConsumerGroup> {
         let mut groups = self.reports_here();
-        self.look_up(&mut groups, |_| Some(i64::MAX)).await;
+        if self.knows_transactional_ids() {
+            self.look_up(&mut groups, |row| row.committed).await;
+        } else {
+            self.look_up(&mut groups, |_| Some(i64::MAX)).await;
+        }
         groups.into_iter().map(|report| report.group).collect()
+    }
+
+    /// Whether a shard with a replica on this node has a transactional id.
+    fn knows_transactional_ids(&self) -> bool {
+        let mut shards = self.router.locals().into_iter().filter(|local| local.shard().is_some());
+        shards.any(|local| local.raft().coordinator(|machine| machine.transactions().next().is_some()) == Some(true))
     }
 
     fn reports_here(&self) -> Vec<Report> {
@@ -264,7 +275,7 @@ impl Groups {
             some.iter().zip(self.ask(leader, Places { offsets }).await.unwrap_or_default())
         });
         let now_ms = self.clock.wall_ms();
-        for (Wanted { row: (group, row), .. }, place) in join_all(asked).await.into_iter().flatten() {
+        for (Wanted { row: (group, row), offset, .. }, place) in join_all(asked).await.into_iter().flatten() {
             let Some(place) = place else { continue };
             let group = &mut groups[*group].group;
             let row = &mut group.partitions[*row];
@@ -272,7 +283,9 @@ impl Groups {
             // Without a commit the whole log is unread: a consumer that fails on its first record must not look
             // healthy.
             let committed = row.committed.unwrap_or(0);
-            let lag = (place.end - committed.max(place.log_start)).max(0);
+            // A consumer need not commit beyond its last record, so markers and aborted records after it are no lag.
+            let has_no_record = *offset < place.end && place.timestamp_ms.is_none();
+            let lag = if has_no_record { 0 } else { (place.end - committed.max(place.log_start)).max(0) };
             let waits_ms = place.timestamp_ms.map_or(0, |timestamp| (now_ms - timestamp).max(0));
             (row.lag, row.lag_seconds) = (Some(lag), Some(waits_ms as f64 / 1_000.0));
             group.lag += lag;

@@ -16,7 +16,7 @@ use super::tail::{FOLLOWED_MAX, LOGS_AT_ONCE, READ_TIME};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{LogState, RecordFilter, RecordView, Scan};
+use crate::peer::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 
 /// Which side of a place is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum BrowseDirection {
 /// One page of a topic.
 pub struct Browsed {
     /// Newest first.
-    pub records: Vec<RecordView>,
+    pub records: Vec<LabelledRecord>,
     /// The place before these records, unless nothing lies there.
     pub older: Option<String>,
     /// The place after these records, unless nothing lies there.
@@ -40,7 +40,7 @@ pub struct Browsed {
 /// All records of some offsets in one log, oldest first.
 struct Span {
     offsets: Range<i64>,
-    records: Vec<RecordView>,
+    records: Vec<LabelledRecord>,
 }
 
 impl Span {
@@ -138,7 +138,7 @@ impl Log {
             let count = (count - span.records.len()).min((offsets.end - span.offsets.end) as usize);
             let scanned =
                 self.request_scan(Scan { log, from, filter: RecordFilter::default(), count, in_detail: false }).await?;
-            span.records.extend(scanned.records.into_iter().filter(|record| record.offset < offsets.end));
+            span.records.extend(scanned.records.into_iter().filter(|record| record.view.offset < offsets.end));
             span.offsets.end = scanned.next.min(offsets.end);
             yield_now().await;
         }
@@ -148,14 +148,14 @@ impl Log {
 
 /// The `count` records of all spans that are nearest to the place, newest first, and the offsets that they cover in
 /// each span. Timestamps decide only between spans.
-fn merge(mut spans: Vec<Span>, towards: BrowseDirection, count: usize) -> (Vec<RecordView>, Vec<Range<i64>>) {
+fn merge(mut spans: Vec<Span>, towards: BrowseDirection, count: usize) -> (Vec<LabelledRecord>, Vec<Range<i64>>) {
     if towards == BrowseDirection::Newer {
         spans.iter_mut().for_each(|span| span.records.reverse());
     }
 
     let mut records = Vec::new();
     while records.len() < count {
-        let left = spans.iter_mut().filter_map(|span| Some((span.records.last()?.timestamp_ms, span)));
+        let left = spans.iter_mut().filter_map(|span| Some((span.records.last()?.view.timestamp_ms, span)));
         let nearest = match towards {
             BrowseDirection::Older => left.max_by_key(|(time, _)| *time),
             BrowseDirection::Newer => left.min_by_key(|(time, _)| *time),
@@ -169,8 +169,8 @@ fn merge(mut spans: Vec<Span>, towards: BrowseDirection, count: usize) -> (Vec<R
 
     let covered = |span: Span| match (span.records.last(), towards) {
         (None, _) => span.offsets,
-        (Some(left), BrowseDirection::Older) => left.offset + 1..span.offsets.end,
-        (Some(left), BrowseDirection::Newer) => span.offsets.start..left.offset,
+        (Some(left), BrowseDirection::Older) => left.view.offset + 1..span.offsets.end,
+        (Some(left), BrowseDirection::Newer) => span.offsets.start..left.view.offset,
     };
     (records, spans.into_iter().map(covered).collect())
 }

@@ -1,23 +1,24 @@
 //! Browses and searches topics. A partition's leader scans in bounded steps and keeps nothing between them, so
-//! a search can stop anywhere and go on through any node.
+//! a search can stop anywhere and go on through any node. Markers of transactions are no records here.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::Topic;
+use model::record::BatchKind;
 use tokio::time::Instant;
 use wire::kafka::batch::Record;
 
 use super::read::{bounds, placed};
-use super::{Log, Step, StoredBatch};
+use super::{Isolation, Log, Step, StoredBatch};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::base::message::view;
 use crate::config::units::{SeekTo, Whence};
 use crate::peer::refusal::RemoteError;
 use crate::peer::requests;
-use crate::peer::tools::{RecordFilter, RecordView, Scan, Scanned};
+use crate::peer::tools::{LabelledRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
 
 /// The records of one response.
 pub(super) const RECORDS_MAX: usize = 50;
@@ -126,7 +127,7 @@ pub fn chosen_partitions(topic: &Topic, chosen: Option<usize>) -> Result<Range<u
 
 impl Log {
     /// Advances a search for a short time, or until it has found `count` records.
-    pub async fn search(&self, search: &mut Search, count: usize) -> Result<Vec<RecordView>, SearchError> {
+    pub async fn search(&self, search: &mut Search, count: usize) -> Result<Vec<LabelledRecord>, SearchError> {
         let until = Instant::now() + SEARCH_TIME;
         let mut found = Vec::new();
         while !search.is_complete() && found.len() < count && Instant::now() < until {
@@ -134,7 +135,9 @@ impl Log {
             let from = match (search.offset, search.from) {
                 (Some(offset), _) => SeekTo::Offset(offset),
                 (None, Whence::At(position)) => position,
-                (None, from @ Whence::Last(_)) => SeekTo::Offset(self.state(log, from).await?.offset),
+                (None, Whence::Last(last)) => {
+                    SeekTo::Offset(self.state(log, Whence::At(SeekTo::End)).await?.end - i64::from(last))
+                }
             };
 
             let scan = Scan { log, from, filter: search.filter.clone(), count: count - found.len(), in_detail: false };
@@ -159,25 +162,32 @@ impl Log {
         topic: &Permit<Read, Arc<Topic>>,
         partition: usize,
         offset: i64,
-    ) -> Result<RecordView, SearchError> {
+    ) -> Result<LabelledRecord, SearchError> {
         chosen_partitions(topic, Some(partition))?;
         let log = topic.partitions[partition].group;
         let scan =
             Scan { log, from: SeekTo::Offset(offset), filter: RecordFilter::default(), count: 1, in_detail: true };
         match self.request_scan(scan).await?.records.pop() {
-            Some(record) if record.offset == offset => Ok(record),
+            Some(record) if record.view.offset == offset => Ok(record),
             _ => Err(SearchError::NoRecord(offset)),
         }
     }
 
-    pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned, AskError> {
-        self.ask_leader(scan.log, requests::Scan { scan }).await
+    pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, AskError> {
+        match self.ask_leader(scan.log, requests::LabelledScan { scan: scan.clone() }).await {
+            // No transaction begins while a node runs an older build.
+            Err(AskError::OlderBuild(_)) => {
+                let scanned = self.ask_leader(scan.log, requests::Scan { scan }).await?;
+                Ok(scanned.map(|view| LabelledRecord { view, transaction: None }))
+            }
+            answered => answered,
+        }
     }
 
     /// One step of a search, in a log that this node leads.
-    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned, RemoteError> {
+    pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, RemoteError> {
         let local = self.current_leader(scan.log)?;
-        let from = self.offset_of(&local, scan.from).await.map_err(RemoteError::failed)?;
+        let from = self.offset_for(&local, scan.from, Isolation::Uncommitted).await.map_err(RemoteError::failed)?;
         let bounds = bounds(&local).map_err(RemoteError::failed)?;
         let end = bounds.high_watermark;
 
@@ -201,6 +211,13 @@ impl Log {
         let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
         let mut unpacked = 0;
         for batch in batches {
+            scanned.next = batch.next_offset;
+            let transaction = match batch.kind {
+                BatchKind::Data => None,
+                BatchKind::Open => Some(Uncommitted::Open),
+                BatchKind::Aborted => Some(Uncommitted::Aborted),
+                BatchKind::Marker => continue,
+            };
             let records = view::records(placed(&batch)).map_err(RemoteError::failed)?;
             unpacked += records.bytes();
             for record in records {
@@ -210,12 +227,12 @@ impl Log {
                     continue;
                 }
                 let shown = if scan.in_detail { view::detailed(&record, queue) } else { view::brief(&record) };
-                scanned.records.push(RecordView { partition: placement.index.0, ..shown });
+                let view = RecordView { partition: placement.index.0, ..shown };
+                scanned.records.push(LabelledRecord { view, transaction });
                 if scanned.records.len() >= count {
                     return Ok(Scanned { next: record.offset + 1, ..scanned });
                 }
             }
-            scanned.next = batch.next_offset;
             if unpacked >= SCAN_BYTES {
                 break;
             }

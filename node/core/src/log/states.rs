@@ -7,8 +7,8 @@ use std::sync::Arc;
 use futures::future::join_all;
 use model::{GroupId, NodeId, ReplicaId};
 
-use super::Log;
 use super::read::bounds;
+use super::{Isolation, Log};
 use crate::base::{AskError, Error};
 use crate::config::units::{SeekTo, Whence};
 use crate::peer::refusal::RemoteError;
@@ -58,7 +58,7 @@ impl Log {
             Whence::Last(count) => {
                 let mut states = self.ask(leader, Logs { logs, position: SeekTo::End }).await?;
                 for state in &mut states {
-                    state.offset = (state.end - i64::from(count)).max(state.start);
+                    state.offset = (state.offset - i64::from(count)).max(state.start);
                 }
                 Ok(states)
             }
@@ -90,16 +90,27 @@ impl Log {
         self.router.local(log).filter(|local| local.raft().knows_end()).ok_or(RemoteError::NotLeader)
     }
 
-    /// The offset of a position in a local log.
+    /// The offset of a position in a local log. The end and a time stop at the last stable offset, so that a seek or a
+    /// reset skips no part of a transaction that commits later.
     pub(crate) async fn offset_of(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
+        self.offset_for(local, position, Isolation::Committed).await
+    }
+
+    pub(super) async fn offset_for(
+        &self,
+        local: &LocalPartition,
+        position: SeekTo,
+        isolation: Isolation,
+    ) -> Result<i64, Error> {
         let bounds = bounds(local)?;
+        let end = bounds.end(isolation);
         Ok(match position {
             SeekTo::Start => bounds.log_start,
-            SeekTo::End => bounds.high_watermark,
+            SeekTo::End => end,
             SeekTo::Offset(offset) => offset.clamp(bounds.log_start, bounds.high_watermark),
             SeekTo::TimeMs(time) => match self.first_from(local, time).await?.offset {
-                ..0 => bounds.high_watermark,
-                offset => offset,
+                ..0 => end,
+                offset => offset.min(end),
             },
         })
     }

@@ -15,7 +15,7 @@ use super::Log;
 use super::search::{RECORDS_MAX, SCAN_BYTES, SearchError, chosen_partitions, read_token};
 use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{LogState, RecordFilter, RecordView, Scan};
+use crate::peer::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 
 /// The partitions whose newest records are read together.
 pub const FOLLOWED_MAX: usize = 64;
@@ -53,7 +53,7 @@ impl Tail {
 impl Log {
     /// The newest records that `tail` has not seen, newest first; those that do not fit one response are skipped.
     /// A log whose leader does not answer, or whose turn comes too late, is left for the next call.
-    pub async fn newest(&self, tail: &mut Tail) -> Vec<RecordView> {
+    pub async fn newest(&self, tail: &mut Tail) -> Vec<LabelledRecord> {
         let states = self.states(tail.logs.clone(), Whence::At(SeekTo::End)).await;
         let until = Instant::now() + READ_TIME;
         let mut reads = Vec::new();
@@ -64,12 +64,12 @@ impl Log {
         }
 
         let mut records = stream::iter(reads).buffered(LOGS_AT_ONCE).concat().await;
-        records.sort_unstable_by_key(|record| Reverse((record.timestamp_ms, record.offset)));
+        records.sort_unstable_by_key(|record| Reverse((record.view.timestamp_ms, record.view.offset)));
         records.truncate(RECORDS_MAX);
         records
     }
 
-    async fn newest_of(&self, state: &LogState, seen: &mut i64, until: Instant) -> Vec<RecordView> {
+    async fn newest_of(&self, state: &LogState, seen: &mut i64, until: Instant) -> Vec<LabelledRecord> {
         let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).clamp(SCANS_MAX, RECORDS_MAX);
         *seen = (state.end - count as i64).max(*seen);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::Topic;
+use model::record::BatchKind;
 
 use super::chosen_partitions;
 use super::read::{bounds, placed};
-use super::{Log, SearchError, Step};
+use super::{Log, SearchError, Step, StoredBatch};
 use crate::access::{Permit, Read};
 use crate::base::message::record;
 use crate::peer::refusal::RemoteError;
@@ -48,8 +49,8 @@ impl Log {
         }
 
         let mut first = None;
-        let keep = |batch| {
-            first = Some(batch);
+        let keep = |batch: StoredBatch| {
+            first = Some(batch).filter(|batch| batch.kind != BatchKind::Marker);
             Step::Stop
         };
         self.scan_kept(&local, offset, bounds.applied, 0, keep).await.map_err(RemoteError::failed)?;

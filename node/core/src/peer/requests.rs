@@ -140,6 +140,10 @@ requests! {
         Question::Tools(tools::Request::Scan(scan));
         Answered::Tools(Response::Scanned(scanned)) => scanned
     }
+    LabelledScan { scan: tools::Scan } -> Scanned<tools::LabelledRecord>, Reads within 3_000 ms {
+        Question::Tools(tools::Request::LabelledScan(scan));
+        Answered::Tools(Response::LabelledScan(scanned)) => scanned.0
+    }
     Value { log: GroupId, offset: i64, from: usize, count: usize } -> Option<Vec<u8>>, Reads within 3_000 ms {
         Question::Tools(tools::Request::Value { log, offset, from, count });
         Answered::Tools(Response::Value(part)) => part

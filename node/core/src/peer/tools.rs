@@ -3,6 +3,7 @@
 
 use model::assign::Spot;
 use model::coordinator::Offset;
+use model::named::Report;
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -37,6 +38,8 @@ pub enum Request {
         from: usize,
         count: usize,
     },
+    /// Like `Scan`, and says which records are not committed. Peer format 18.
+    LabelledScan(Scan),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,6 +54,7 @@ pub enum Response {
     History(Series),
     /// `None` if there is no such record.
     Value(Option<Vec<u8>>),
+    LabelledScan(Report<Scanned<LabelledRecord>>),
 }
 
 /// A log and its Raft group, as the leader sees them.
@@ -102,12 +106,39 @@ pub struct RecordFilter {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scanned {
-    pub records: Vec<RecordView>,
+pub struct Scanned<R = RecordView> {
+    pub records: Vec<R>,
     pub start: i64,
     /// Where the next step begins.
     pub next: i64,
     pub end: i64,
+}
+
+impl<R> Scanned<R> {
+    pub fn map<T>(self, convert: impl FnMut(R) -> T) -> Scanned<T> {
+        let Self { records, start, next, end } = self;
+        Scanned { records: records.into_iter().map(convert).collect(), start, next, end }
+    }
+}
+
+/// A record of a topic, which may belong to a transaction that is not committed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LabelledRecord {
+    #[serde(flatten)]
+    pub view: RecordView,
+    /// The state of the record's transaction. Absent if that is committed, or if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Uncommitted>,
+}
+
+/// Why readers of committed records do not get a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Uncommitted {
+    /// The record's transaction has not ended.
+    Open,
+    /// The record's transaction is aborted.
+    Aborted,
 }
 
 /// A record as text of bounded length. Control characters and bytes that are not UTF-8 are escaped, and `…` ends a text
