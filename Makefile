@@ -46,7 +46,7 @@ manifests:
 check: bootstrap
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 docs/move tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
+	pyflakes3 docs/move tests/cli tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
 	  tests/clients/python/matrix.py tests/kinds

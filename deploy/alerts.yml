@@ -120,6 +120,14 @@ groups:
         annotations:
           summary: "A bound stops the work of a queue or a named cursor, as when hot keys fill the look-ahead of order by key, or Redis' strings are nearly full. `flotilla cluster health` names it, and says what to do."
           runbook: docs/runbook.md#a-bound-stops-a-queue
+      # A node reports a transaction from half of its timeout on, so a Flink job with long checkpoints stays quiet.
+      - alert: LongTransaction
+        expr: max by (cluster_id, transactional_id, topic) (flotilla_long_transaction_seconds * on (job, instance) group_left (cluster_id) flotilla:node)
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The transaction {{ $labels.transactional_id }} has held up the readers of {{ $labels.topic }} for {{ $value }} s. Check its producer; `flotilla transaction abort ID` ends it at once, and its records are then never delivered."
+          runbook: docs/runbook.md#a-transaction-holds-readers-up
       - alert: ClockWrong
         expr: max by (cluster_id) (flotilla:findings{kind=~"clock_wrong|clocks_differ"}) > 0
         for: 5m

@@ -14,6 +14,7 @@ mod queue;
 mod records;
 mod shell;
 mod topic;
+mod transaction;
 mod typed;
 mod unknown;
 

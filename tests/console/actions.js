@@ -3,7 +3,7 @@ const assert = require("node:assert/strict");
 const amqp = require("amqplib");
 const { ConfigResourceTypes } = require("kafkajs");
 const { address, run } = require("./browser");
-const { nodes, v1, eventually, becomes, range, withDeadLetters } = require("./clients");
+const { nodes, kafka, v1, eventually, becomes, range, withDeadLetters } = require("./clients");
 
 const ready = (channel, queue) => async () => (await channel.checkQueue(queue)).messageCount;
 const exists = (kind, name) => async () => (await v1(kind)).some((one) => (one.name ?? one.group) === name);
@@ -206,6 +206,25 @@ run({
     await act(t, "Seek", { position: "4" }, "2 unread messages instead of 6", unread, 6, 2);
     await act(t, "Redrive", null, "Makes 0 dead messages unread", unread, 2, 2);
     await act(t, "Delete", null, "Deletes the cursor with 0 pending", exists("cursors", "archive"), true, false);
+  },
+
+  async "abort a transaction"(t) {
+    await t.admin.createTopics({ topics: [{ topic: "receipts" }], waitForLeaders: false, timeout: 60_000 });
+    const producer = kafka().producer({ transactionalId: "<till>", maxInFlightRequests: 1, transactionTimeout: 600_000 });
+    await producer.connect();
+    await (await producer.transaction()).send({ topic: "receipts", messages: [{ value: "void", partition: 0 }] });
+    const values = async () => (await t.open("records?topic=receipts"), (await t.rows()).slice(0, -1).map((row) => row[4]));
+    await becomes(values, ["open void"]);
+
+    await t.click("Transactions");
+    await becomes(async () => (await t.rows("Where readers wait")).map((row) => row.slice(0, 2)), [["receipts-0", "<till>"]]);
+    const state = async () => (await v1("transactions?all=true"))[0].state;
+    await act(t, "Abort", null, "open transaction in 1 partition", state, "Ongoing", "CompleteAbort");
+    await t.sees("No partition has an open transaction");
+    await becomes(values, ["aborted void"]);
+    await t.open("record?topic=receipts&offset=0");
+    await t.sees("transaction is aborted");
+    await producer.disconnect();
   },
 
   async "drain, undrain and rebalance"(t) {

@@ -203,6 +203,19 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a transaction stays open, and an old one within its timeout is no alarm
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_long_transaction_seconds{job="pods", instance="a1", transactional_id="sink", topic="orders"}', values: _ _ 450+60x3 }
+      - { series: 'flotilla_oldest_transaction_seconds{job="pods", instance="b1", topic="orders"}', values: 900+60x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="LongTransaction", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (cluster_id, transactional_id, topic) (ALERTS{alertname="LongTransaction", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a", transactional_id="sink", topic="orders"}', value: 1 }]
+
   - name: a node keeps standing still
     interval: 1m
     input_series:

@@ -34,6 +34,7 @@ mod send;
 mod status;
 mod topics;
 mod topology;
+mod transactions;
 mod users;
 pub mod views;
 

@@ -19,7 +19,7 @@ use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
-    users,
+    transactions, users,
 };
 
 type Group = OpenApiRouter<Rooms>;
@@ -109,6 +109,9 @@ fn viewing() -> Group {
         .routes(routes!(security::describe))
         .routes(routes!(groups::list))
         .routes(routes!(groups::describe))
+        .routes(routes!(transactions::list_transactions))
+        .routes(routes!(transactions::describe_transaction))
+        .routes(routes!(transactions::held_partitions))
         .routes(routes!(topics::topic_configs))
         .routes(routes!(records::logs))
         .routes(routes!(topology::queues))
@@ -151,6 +154,7 @@ fn operating() -> Group {
         .routes(routes!(groups::delete_group))
         .routes(routes!(groups::reset_group))
         .routes(routes!(groups::rebalance))
+        .routes(routes!(transactions::abort_transaction))
         .routes(routes!(topics::create_topic))
         .routes(routes!(topics::delete_topic))
         .routes(routes!(topics::change_topic_configs))

@@ -47,11 +47,13 @@ pub async fn metrics(State(rooms): State<Rooms>) -> Response {
     // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.
     let checks = InvariantId::ALL.iter().filter(|id| **id != InvariantId::DeadEntry);
     rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
-    rooms.monitor.show_health();
     rooms.access.show_days_left();
     refresh_rafts(&rooms);
-    let (groups, logs) =
-        tokio::join!(rooms.groups.groups_coordinated_here(), rooms.queues.cursors().reports_here(ReportDepth::Ages));
+    let ((), groups, logs) = tokio::join!(
+        Box::pin(rooms.monitor.show_health()),
+        rooms.groups.groups_coordinated_here(),
+        rooms.queues.cursors().reports_here(ReportDepth::Ages)
+    );
     rooms.monitor.show_consumers(&groups, &logs);
     refresh_lags(&rooms, groups);
     refresh_cursors(&rooms, logs.cursors);

@@ -10,6 +10,7 @@ mod group;
 mod login;
 mod member;
 mod producer;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ pub use group::Offsets;
 pub use login::{Credentials, Opened, Versions};
 pub use member::Member;
 pub use producer::Producer;
+pub use transactions::OpenTransaction;
 
 /// How long a command tries before it gives up.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);

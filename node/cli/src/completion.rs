@@ -127,6 +127,8 @@ impl<'a> Cursor<'a> {
             (["cursor", _], "stream") => (vec!["cursor", "ls"], "stream"),
             (_, "source") => (vec!["exchange", "ls"], "name"),
             (_, "node") | (["leader" | "raft", _], "to") => (vec!["node", "ls"], "id"),
+            (["transaction", "abort"], "id") => (vec!["transaction", "ls"], "id"),
+            (["transaction", _], "id") => (vec!["transaction", "ls", "--all"], "id"),
             (["operation", _], "id") => (vec!["operation", "ls"], "id"),
             (["cluster", "config", _], "key" | "keys") => (vec!["cluster", "config", "get"], "key"),
             ([noun, _], "name" | "names" | "destination") | ([noun, "redrive"], "to") => (vec![*noun, "ls"], "name"),

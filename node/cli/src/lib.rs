@@ -29,6 +29,7 @@ mod restore;
 mod security;
 pub mod server;
 pub mod topic;
+mod transaction;
 mod user;
 mod vhost;
 mod whence;
@@ -89,6 +90,8 @@ enum Command {
     Group(group::Options),
     /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
     Cursor(cursor::Options),
+    /// Kafka's transactions: ls, describe, abort
+    Transaction(transaction::Options),
     /// The cluster as a whole: info, health, can-stop, config, features
     Cluster(cluster::Options),
     /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
@@ -228,6 +231,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Consumer(options) => on_runtime(consumer::run(options)),
         Command::Group(options) => on_runtime(group::run(options)),
         Command::Cursor(options) => on_runtime(cursor::run(options)),
+        Command::Transaction(options) => on_runtime(transaction::run(options)),
         Command::Cluster(options) => on_runtime(cluster::run(options)),
         Command::Node(options) => on_runtime(node::run(options)),
         Command::Partition(options) => on_runtime(partition::run(options)),

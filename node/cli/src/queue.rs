@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE};
 use node_core::cursors::NamedCursorReport;
+use node_core::monitor::HeldPartition;
 use node_core::queues::{
     ArgumentsOf, BindingReport, DestinationKind, EntryForm, QueueCounts, QueueKind, QueueReport, QueueStats,
     QueueTraffic, STREAM_IN_NAME_ONLY, Values, config_in_words,
@@ -361,6 +362,12 @@ async fn report(at: At<'_>, name: &str) -> anyhow::Result<QueueReport> {
     found.ok_or_else(|| anyhow::anyhow!("there is no queue {name} in virtual host {}", at.vhost))
 }
 
+/// The open transaction for which the queue's consumers wait. An older node lacks the route, and transactions too.
+async fn held_up(at: At<'_>, queue: &QueueReport) -> Option<HeldPartition> {
+    let response = get(at.address, &format!("/v1/topics/{}/transactions", segment(&queue.topic))).await.ok()?;
+    response.json::<Vec<HeldPartition>>().ok()?.pop()
+}
+
 async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
     let queue = report(at, name).await?;
     let query = query(at.vhost, name);
@@ -368,6 +375,11 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
     let is_its = |kind, vhost: &str, to: &str| kind == DestinationKind::Queue && vhost == at.vhost && to == name;
     bindings.retain(|binding| is_its(binding.destination_type, &binding.vhost, &binding.destination));
     let mut described = json!({ "queue": queue, "bindings": bindings });
+
+    let held = held_up(at, &queue).await;
+    if let Some(held) = &held {
+        described["transaction"] = json!(held);
+    }
 
     let mut cursor_table = String::new();
     if let Some(form) = queue.known_kind().and_then(EntryForm::of) {
@@ -392,6 +404,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
             ("leader", leader(&queue)),
         ];
         fields.extend(contents(&queue));
+        fields.extend(held.map(|held| ("waits", held.to_string())));
         fields.extend([
             ("consumers", known(&queue, |stats| stats.counts.consumers.to_string())),
             ("kind", marks(&queue)),

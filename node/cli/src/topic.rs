@@ -20,11 +20,13 @@ use wire::kafka::messages::metadata::MetadataResponseTopic;
 use super::Bootstrap;
 use super::output::{Format, counted, known, list, note, print, table, warn};
 use super::quantity::kafka_settings;
-use crate::client::{Client, ConfigChange, ConfigEntry, Error};
+use crate::client::{Client, ConfigChange, ConfigEntry, Error, OpenTransaction};
 use crate::client_of;
 
 /// The longest that counting a topic's records delays its deletion.
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
+/// The longest that looking for open transactions delays a description.
+const TRANSACTIONS_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -221,6 +223,8 @@ struct Description {
     log_kind: Option<&'static str>,
     partitions: Vec<Partition>,
     configs: Vec<ConfigEntry>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    transactions: Vec<OpenTransaction>,
 }
 
 async fn ls(client: &Client, format: Format, all: bool) -> anyhow::Result<()> {
@@ -278,8 +282,17 @@ async fn describe(client: &Client, format: Format, name: &str) -> anyhow::Result
     partitions.sort_by_key(|partition| partition.partition);
     let configs = client.topic_configs(name).await?;
     let log_kind = client.kinds(&[name]).await.unwrap_or_default().get(name).map(|kind| kind.key());
-    let description =
-        Description { name: name.to_owned(), id: topic.topic_id.to_string(), log_kind, partitions, configs };
+    let indexes = partitions.iter().map(|partition| partition.partition).collect();
+    let transactions =
+        timeout(TRANSACTIONS_WITHIN, Box::pin(client.open_transactions(name, indexes))).await.unwrap_or_default();
+    let description = Description {
+        name: name.to_owned(),
+        id: topic.topic_id.to_string(),
+        log_kind,
+        partitions,
+        configs,
+        transactions,
+    };
     print(format, &description, show)
 }
 
@@ -301,13 +314,25 @@ fn show(description: &Description) -> String {
     };
     let configs: Vec<_> = description.configs.iter().map(config).collect();
     format!(
-        "topic  {}\nid     {}\nkind   {}\n\n{}\n{}",
+        "topic  {}\nid     {}\nkind   {}\n\n{}\n{}{}",
         description.name,
         description.id,
         known(description.log_kind.and_then(LogKind::of_key)),
         table(["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC"], &rows),
+        held_up(&description.transactions),
         table(["CONFIG", "VALUE", "FROM"], &configs)
     )
+}
+
+/// A table of where readers of committed records wait; nothing if they wait nowhere.
+fn held_up(transactions: &[OpenTransaction]) -> String {
+    if transactions.is_empty() {
+        return String::new();
+    }
+    let row = |open: &OpenTransaction| {
+        [open.partition.to_string(), open.last_stable_offset.to_string(), known(open.transactional_id.as_ref())]
+    };
+    table(["PARTITION", "READERS WAIT AT", "FOR TRANSACTION"], &transactions.iter().map(row).collect::<Vec<_>>()) + "\n"
 }
 
 async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ mod keys;
 mod messages;
 mod queues;
 mod topology;
+mod transactions;
 mod vhosts;
 
 use axum::http::StatusCode;
@@ -60,6 +61,7 @@ pub fn find(name: &str) -> Option<&'static Action> {
         messages::ACTIONS,
         queues::ACTIONS,
         topology::ACTIONS,
+        transactions::ACTIONS,
         vhosts::ACTIONS,
     ];
     all.into_iter().flatten().find(|action| action.name == name)
@@ -92,9 +94,10 @@ impl Action {
                 hx-select=".action" hx-swap="outerHTML" { (content) }
         };
 
-        let subject = ["vhost", "queue", "stream", "cursor", "group", "topic", "exchange", "policy", "connection"]
-            .into_iter()
-            .filter_map(|name| request.query.get(name));
+        let subject =
+            ["vhost", "queue", "stream", "cursor", "group", "topic", "exchange", "policy", "connection", "transaction"]
+                .into_iter()
+                .filter_map(|name| request.query.get(name));
         let mut title = subject.fold(self.title(request), |title, name| format!("{title} · {name}"));
         if let Some(node) = request.query.get("node") {
             title += &format!(" · node {node}");

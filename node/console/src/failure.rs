@@ -10,7 +10,7 @@ use node_core::access::{AccessError, Forbidden};
 use node_core::base::{self, AskError};
 use node_core::cluster::{NotBegun, NotSet};
 use node_core::cursors::CursorError;
-use node_core::groups::{NotChanged, NotRebalanced, NotReported};
+use node_core::groups::{NotAborted, NotChanged, NotRebalanced, NotReported};
 use node_core::log::{ProduceError, SearchError};
 use node_core::queues::publication::{InvalidMessage, NotConfirmed};
 use node_core::queues::{ConsumeError, NotSought, TopologyFailure};
@@ -159,6 +159,18 @@ impl From<NotChanged> for Failure {
             NotChanged::NoGroup(_) | NotChanged::NoPartition(_) => MISSING,
             NotChanged::NoOffsets | NotChanged::HasMembers { .. } | NotChanged::PastEnd(_) => REFUSED,
             NotChanged::NoLeader { .. } | NotChanged::Coordinator(_) | NotChanged::Partly { .. } => UNAVAILABLE,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<NotAborted> for Failure {
+    fn from(error: NotAborted) -> Self {
+        let status = match error {
+            NotAborted::Forbidden(forbidden) => return forbidden.into(),
+            NotAborted::UnknownId => MISSING,
+            NotAborted::NotOpen | NotAborted::Committed | NotAborted::OtherEpoch => REFUSED,
+            NotAborted::NotLeader | NotAborted::Coordinator(_) => UNAVAILABLE,
         };
         Self::new(status, error)
     }

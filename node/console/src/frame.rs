@@ -28,6 +28,7 @@ const MENU: [(&str, &[Section]); 6] = [
             ["queues", "Queues", "M2 4v8M5 4v8M8 4v8M12 5l3 3-3 3"],
             ["streams", "Streams", "M1 5.5c3-3 4 3 7 0s4 3 7 0M1 10.5c3-3 4 3 7 0s4 3 7 0"],
             ["buckets", "Buckets", "M2.5 5h11L12 14H4zM5 5a3 3 0 0 1 6 0"],
+            ["transactions", "Transactions", "M4.5 2H2v12h2.5M11.5 2H14v12h-2.5M5.5 8l2 2 3-4"],
         ],
     ),
     (

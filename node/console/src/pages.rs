@@ -18,6 +18,7 @@ mod record;
 mod search;
 mod streams;
 mod topics;
+mod transactions;
 mod vhosts;
 
 use std::future::ready;
@@ -58,6 +59,7 @@ const ALL: &[Listed] = &[
     page("queue", RequiredAccess::READ_MESSAGES, |request| streams::one(request).boxed()),
     page("streams", RequiredAccess::VIEW, |request| streams::list(request, "streams", "Streams").boxed()),
     page("buckets", RequiredAccess::VIEW, |request| streams::list(request, "buckets", "Buckets").boxed()),
+    page("transactions", RequiredAccess::VIEW, |request| transactions::list(request).boxed()),
     page("search", RequiredAccess::VIEW, |request| search::page(request).boxed()),
     page("rafts", RequiredAccess::VIEW, |request| cluster::rafts(request).boxed()),
     page("node", RequiredAccess::VIEW, |request| nodes::one(request).boxed()),

@@ -7,6 +7,7 @@ mod consumers;
 mod cursors;
 mod health;
 mod labels;
+mod open_transactions;
 mod queues;
 mod subjects;
 
@@ -33,6 +34,7 @@ pub use self::compaction::Compaction;
 pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};
 pub use self::cursors::{CursorLabel, CursorRow, Cursors};
 pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
+pub use self::open_transactions::{LongTransactionLabel, OpenTransactions, TransactionRow};
 pub use self::queues::{QueueRow, Queues};
 pub use self::subjects::Subjects;
 
@@ -49,7 +51,7 @@ pub struct ApiLabel {
 }
 
 /// Label: one topic, or `other`.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[derive(Clone, Debug, Hash, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 pub struct TopicLabel {
     pub topic: String,
 }
@@ -308,12 +310,15 @@ pub struct Lags {
     pub cursors: Cursors,
     /// All kinds of consumer, queues too.
     pub consumers: Consumers,
+    /// What holds up the readers of committed records.
+    pub transactions: OpenTransactions,
 }
 
 impl Lags {
     fn register(&self, registry: &mut Registry) {
         registry.register_collector(Box::new(self.cursors.clone()));
         registry.register_collector(Box::new(self.consumers.clone()));
+        registry.register_collector(Box::new(self.transactions.clone()));
         let registry = registry.sub_registry_with_prefix("consumer_group");
         registry.register("lag_records", "Records between the committed offset and the end", self.records.clone());
         let seconds = "Age of the oldest unconsumed record in seconds; 0 without lag";

@@ -11,6 +11,7 @@ mod jetstream;
 mod lag;
 mod sampler;
 mod survey;
+mod transactions;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub use finding::{Backlog, Finding, FindingKind, Severity};
 pub use jetstream::{CountedConsumer, JetStreamReport, StreamStatus};
 pub use lag::{Lag, lags_by_member};
 pub use survey::Survey;
+pub use transactions::HeldPartition;
 
 /// Cheap to clone.
 #[derive(Clone)]

@@ -59,6 +59,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("dead_letters", _) => "queues hold dead letters",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
+        ("long_transaction", _) => "transactions have held readers up for long",
         ("unacknowledged", _) => "queues have a message that stays unacknowledged",
         ("unconsumed", _) => "queues have messages and no consumer",
         ("node_down", _) => "nodes are down",
@@ -112,6 +113,7 @@ fn finding(finding: &Finding) -> Words {
         }
         Finding::DiskLow { .. } => button("topics?sort=-Size", "Show topics"),
         Finding::TwoReplicas { .. } | Finding::OneReplica { .. } => button("topics?sort=Replicas", "Show topics"),
+        Finding::LongTransaction { .. } => button("transactions?sort=-Age", "Show transactions"),
         Finding::Drained { node } => button(&node_url("undrain", node), "Undrain"),
         _ => html! { @if let Some(node) = finding.node() { (button(&node_url("node", node), "Show node")) } },
     };

@@ -13,6 +13,7 @@ use node_core::queues::{
     config_in_words,
 };
 
+use super::transactions;
 use crate::failure::Result;
 use crate::frame::{Page, section_of};
 use crate::listing::{Key, Listing};
@@ -115,10 +116,17 @@ pub async fn one(request: &Request) -> Result<Page> {
     }
     let dead_letters = dead_letters(request, &targets).await;
     let deaths = deaths(request, &queue, &report, &targets);
+    let topic = request.rooms.image().topic_by_id(queue.topic).cloned();
+    let held = if let Some(topic) = topic {
+        transactions::notice(request, &topic).await
+    } else {
+        html! {}
+    };
 
     let body = html! {
         @if queue.is_stream_in_name_only() { p.notice.plain { "This is no stream: " (STREAM_IN_NAME_ONLY) "." } }
         (dead_letters)
+        (held)
         (figures(&counts(report.stats.as_ref()).map(|(label, number)| (label, known(number.map(count))))))
         @match &cursor {
             Ok(cursor) => {

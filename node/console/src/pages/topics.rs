@@ -10,7 +10,7 @@ use node_core::groups::ConsumerGroup;
 use node_core::log::LogState;
 use node_core::monitor::{ChartTarget, ConsumerStatus, Lag};
 
-use super::consumers;
+use super::{consumers, transactions};
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
@@ -102,7 +102,8 @@ fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u
 pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     let image = request.rooms.image();
-    let (charts, partitions, all) = tokio::join!(
+    let (held, charts, partitions, all) = tokio::join!(
+        Box::pin(transactions::notice(request, &topic)),
         history(request, ChartTarget::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
         request.rooms.monitor.consumers(&request.caller, Some(&topic)),
@@ -122,6 +123,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         if all.lacks.is_empty() { "No group, cursor or queue reads this topic." } else { "No reader is known." };
     let body = html! {
         (consumers::notices(&all.lacks))
+        (held)
         (charts)
         div.pair { (card("Read by", listing.table(empty, rows))) (configs(request, &topic)) }
         (partitions)

@@ -161,7 +161,7 @@ fn is_plain(resource: &Resource<'_>) -> bool {
     !resource.name.is_empty() && texts.all(|text| text.len() <= NAME_BYTES_MAX && !text.contains(is_odd))
 }
 
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let is_word =
         !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-/@".contains(letter));
     if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

@@ -40,7 +40,7 @@ pub struct ConsumedLog {
     pub vhost: String,
     /// The name of the topic.
     pub topic: String,
-    /// The partition of a named cursor; null for other consumers.
+    /// The partition of a named cursor or of an open transaction; null for other consumers.
     pub partition: Option<i32>,
 }
 
@@ -121,6 +121,19 @@ impl fmt::Display for ConsumerKind {
     }
 }
 
+impl ConsumedLog {
+    pub(super) fn of(image: &Image, topic: &Topic, partition: Option<i32>) -> Self {
+        let queue = image.queue_of_topic(topic.id);
+        Self {
+            name: queue.map_or(&topic.name, |queue| &queue.name).clone(),
+            kind: image.kind_of(topic).key().to_owned(),
+            vhost: queue.map_or(DEFAULT_VHOST, |queue| queue.vhost.as_str()).to_owned(),
+            topic: topic.name.clone(),
+            partition,
+        }
+    }
+}
+
 /// The name of the log. Only a topic has several partitions, so only there the partition is named.
 impl fmt::Display for ConsumedLog {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -159,16 +172,8 @@ impl ConsumerStatus {
     }
 
     fn reading(mut self, image: &Image, topic: &Topic, partition: Option<i32>) -> Self {
-        let kind = image.kind_of(topic);
-        let queue = image.queue_of_topic(topic.id);
-        self.log = Some(ConsumedLog {
-            name: queue.map_or(&topic.name, |queue| &queue.name).clone(),
-            kind: kind.key().to_owned(),
-            vhost: queue.map_or(DEFAULT_VHOST, |queue| queue.vhost.as_str()).to_owned(),
-            topic: topic.name.clone(),
-            partition,
-        });
-        if kind != LogKind::Queue || self.kind == ConsumerKind::Queue {
+        self.log = Some(ConsumedLog::of(image, topic, partition));
+        if image.kind_of(topic) != LogKind::Queue || self.kind == ConsumerKind::Queue {
             self.details.chart = Some(ChartTarget::of_topic(image, topic.id));
         }
         self

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use super::bounds;
 use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
+use super::transactions::HeldPartition;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::cursors::ReachedBound;
 
@@ -65,6 +66,8 @@ pub enum Finding {
     OneReplica { topics: Vec<String> },
     /// A bound stops the work of a queue or of a named cursor.
     BoundReached { reached: ReachedBound },
+    /// A transaction is open for half of its timeout and at least a minute. `held` has waited longest for it.
+    LongTransaction { held: HeldPartition },
     /// The cluster is closed and not strict, so it serves some requests that no ACL allows.
     LenientRules,
     /// A node is drained.
@@ -82,7 +85,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 20] = [
+pub(super) const MEASURED: [FindingKind; 21] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -102,6 +105,7 @@ pub(super) const MEASURED: [FindingKind; 20] = [
     warning("two_replicas"),
     warning("one_replica"),
     warning("bound_reached"),
+    warning("long_transaction"),
     warning("lenient_rules"),
 ];
 
@@ -135,6 +139,7 @@ impl Finding {
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
             Self::BoundReached { .. } => warning("bound_reached"),
+            Self::LongTransaction { .. } => warning("long_transaction"),
             Self::LenientRules => warning("lenient_rules"),
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
@@ -200,6 +205,7 @@ impl Finding {
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
             Self::BoundReached { reached } => bounds::what(reached),
+            Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
                 "the cluster is closed but not strict: a grant alone opens the streams of Redis and NATS".to_owned()
             }
@@ -238,6 +244,7 @@ impl Finding {
                 "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
             }
             Self::BoundReached { reached } => bounds::advice(reached),
+            Self::LongTransaction { held } => return held.advice(),
             Self::LenientRules => {
                 "Once the upgrade is final, allow what `flotilla acl missing` lists, and run \
                  `flotilla acl mode closed` again."

@@ -26,13 +26,18 @@ impl Monitor {
         self.health_of(&nodes, reported).await
     }
 
-    /// Asks every node for what only that node knows: its bounds and its certificate.
+    /// Asks every node for what only that node knows: its bounds, its open transactions and its certificate.
     pub(super) async fn reported_findings(&self) -> Vec<Finding> {
-        let (reached, reports) = tokio::join!(self.queues.cursors().reached_bounds(), self.ask_each(Security {}));
+        let (reached, long, reports) = tokio::join!(
+            self.queues.cursors().reached_bounds(),
+            Box::pin(self.long_transactions()),
+            self.ask_each(Security {})
+        );
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
-        faults.chain(reached.into_iter().map(|reached| Finding::BoundReached { reached })).collect()
+        let bounds = reached.into_iter().map(|reached| Finding::BoundReached { reached });
+        faults.chain(bounds).chain(long.into_iter().map(|held| Finding::LongTransaction { held })).collect()
     }
 
     pub(super) async fn health_of(&self, nodes: &[NodeReport], reported: Vec<Finding>) -> Vec<Finding> {
@@ -54,8 +59,11 @@ impl Monitor {
         join_all(advised).await
     }
 
-    /// Updates the metrics of health. Never asks, so it knows only this node's readiness, bounds and certificate.
-    pub fn show_health(&self) {
+    /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
+    /// partitions, and asks nobody but the coordinators of transactions that are open for a minute.
+    pub async fn show_health(&self) {
+        let long = self.show_transactions().await;
+
         let health = &self.metrics().health;
         health.info.clear();
         health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
@@ -63,6 +71,7 @@ impl Monitor {
 
         let reached = self.queues.cursors().reached_bounds_here();
         let mut reported: Vec<_> = reached.into_iter().map(|reached| Finding::BoundReached { reached }).collect();
+        reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
         }

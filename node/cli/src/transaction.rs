@@ -1,0 +1,127 @@
+//! `flotilla transaction ls|describe|abort`: Kafka's transactions, by their transactional ids.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use node_core::config::units::show_duration;
+use node_core::groups::TransactionReport;
+use serde_json::json;
+
+use super::output::{Format, counted, list, pairs, print, time};
+use super::{Admin, Output, get, post, segment, terminal};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the transactions that are open or ending, with their age and topics
+    #[command(after_help = "Examples:\n  flotilla transaction ls\n  flotilla transaction ls --all -o json")]
+    Ls {
+        /// List every transactional id, also those without an open transaction
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show the state, producer, partitions and groups of a transactional id
+    #[command(after_help = "Examples:\n  flotilla transaction describe billing-1")]
+    Describe {
+        /// Transactional id
+        id: String,
+    },
+    /// Abort an open transaction and fence its producer; its records are never delivered
+    #[command(after_help = "Examples:\n  flotilla transaction abort billing-1 --dry-run")]
+    Abort {
+        /// Transactional id
+        id: String,
+        /// Only check that a transaction is open
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let address = &options.admin.admin;
+    let format = options.output.output;
+    match options.verb {
+        Verb::Ls { all } => {
+            let response = get(address, &format!("/v1/transactions?all={all}")).await?;
+            print(format, &response.json::<Vec<TransactionReport>>()?, |all| table(all))?;
+            return Ok(response.warn_of_lack());
+        }
+        Verb::Describe { id } => {
+            let transaction: TransactionReport = get(address, &path(&id)).await?.json()?;
+            print(format, &transaction, details)?;
+        }
+        Verb::Abort { id, dry_run } => abort(address, format, &id, dry_run).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn path(id: &str) -> String {
+    format!("/v1/transactions/{}", segment(id))
+}
+
+async fn abort(address: &str, format: Format, id: &str, dry_run: bool) -> anyhow::Result<()> {
+    let response = post(address, &format!("{}/abort", path(id)), &json!({ "dry_run": dry_run })).await?;
+    let before: TransactionReport = response.json().with_context(|| format!("cannot abort \"{id}\""))?;
+    print(format, &before, |before| {
+        let verb = if dry_run { "would abort" } else { "aborted" };
+        format!("{verb} the transaction of {id} in {}\n", counted(before.partitions.len() as u64, "partition"))
+    })
+}
+
+fn table(transactions: &[TransactionReport]) -> String {
+    let row = |transaction: &TransactionReport| {
+        let mut topics: Vec<&str> = transaction.partitions.iter().map(|partition| partition.topic.as_str()).collect();
+        topics.sort_unstable();
+        topics.dedup();
+        [
+            transaction.id.clone(),
+            transaction.state.clone(),
+            age(transaction),
+            timeout(transaction),
+            transaction.producer_id.to_string(),
+            transaction.coordinator.to_string(),
+            listed(&topics),
+        ]
+    };
+    let head = ["ID", "STATE", "AGE", "TIMEOUT", "PRODUCER", "COORDINATOR", "TOPICS"];
+    terminal::table(head, &transactions.iter().map(row).collect::<Vec<_>>(), &["COORDINATOR", "PRODUCER"])
+}
+
+fn details(transaction: &TransactionReport) -> String {
+    let partitions: Vec<String> =
+        transaction.partitions.iter().map(|partition| format!("{}-{}", partition.topic, partition.partition)).collect();
+    pairs(&[
+        ("id", transaction.id.clone()),
+        ("state", transaction.state.clone()),
+        ("started", transaction.started_ms.map_or_else(|| "-".to_owned(), time)),
+        ("age", age(transaction)),
+        ("timeout", timeout(transaction)),
+        ("producer", format!("{}, epoch {}", transaction.producer_id, transaction.producer_epoch)),
+        ("coordinator", format!("node {}", transaction.coordinator)),
+        ("partitions", listed(&partitions)),
+        ("groups", listed(&transaction.groups)),
+    ])
+}
+
+fn age(transaction: &TransactionReport) -> String {
+    transaction.age_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}s", ms / 1_000))
+}
+
+fn timeout(transaction: &TransactionReport) -> String {
+    show_duration(Duration::from_millis(transaction.timeout_ms.unsigned_abs().into()))
+}
+
+fn listed(names: &[impl ToString]) -> String {
+    if names.is_empty() { "-".to_owned() } else { list(names) }
+}
