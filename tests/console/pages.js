@@ -11,7 +11,7 @@ const PAGES = `topics topic?topic=orders records?topic=orders tail?topic=orders 
   group?group=billing queues queue?queue=emails queue?queue=emails.dead exchanges exchange?exchange=shop rafts operations
   connect produce?topic=orders redrive?queue=emails.dead&step=plan record?topic=blobs&offset=1 node?node=2 connections
   channels policies vhosts configs configure-topic?topic=orders create-queue set-policy publish cursors
-  cursor?stream=emails&cursor=audit`.split(/\s+/);
+  cursor?stream=emails&cursor=audit transactions`.split(/\s+/);
 let members;
 
 // One record for each partition, ten minutes old.

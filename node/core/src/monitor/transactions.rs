@@ -149,10 +149,10 @@ impl Monitor {
                 last_stable_offset: partition.last_stable_offset,
                 records: unstable_records(partition),
                 open: partition.open,
-                transactional_id: transaction.map(|(id, _)| id.clone()),
+                transactional_id: transaction.map(|report| report.id.clone()),
                 producer_id: partition.oldest.producer_id,
                 age_ms: partition.oldest_age_ms.max(0).unsigned_abs(),
-                timeout_ms: transaction.map(|(_, timeout_ms)| timeout_ms.unsigned_abs().into()),
+                timeout_ms: transaction.map(|report| report.timeout_ms.unsigned_abs().into()),
             })
         };
         open.iter().filter_map(held).collect()
