@@ -144,7 +144,9 @@ async fn purge(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let counts = request.rooms.queues.cursors().counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");
-        let message = format!("Drops {dropped}. The {} that consumers hold stay.", count(counts.unacked));
+        // Messages that wait for a transaction count as delayed, and stay.
+        let up_to = if counts.delayed > 0 { "up to " } else { "" };
+        let message = format!("Drops {up_to}{dropped}. The {} that consumers hold stay.", count(counts.unacked));
         return Ok(Step::Warning(paragraph(message)));
     }
     let dropped = request.rooms.queues.cursors().purge(&queue).await?;

@@ -90,7 +90,7 @@ impl Collector for Page {
         };
         gauge("queue_messages_ready", "Messages ready for delivery", |row| row.ready)?;
         gauge("queue_messages_unacked", "Messages delivered and not yet acknowledged", |row| row.unacked)?;
-        gauge("queue_messages_delayed", "Messages whose delay has not passed", |row| row.delayed)?;
+        gauge("queue_messages_delayed", "Messages that wait for their delay or for a transaction", |row| row.delayed)?;
         gauge("queue_consumers", "Consumers of the queue", |row| row.consumers)?;
         let mut counter = |name, help, of: fn(&QueueRow) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
