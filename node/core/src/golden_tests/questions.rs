@@ -22,6 +22,7 @@ use crate::peer::questions::{
 };
 use crate::peer::security::{InsecureClient, Lack, NodeSecurity};
 use crate::peer::tools;
+use crate::peer::transactions::{TransactionAnswer, TransactionQuestion};
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -58,6 +59,7 @@ fn questions() {
             Clients: Question::Clients;
             CloseClient: Question::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
             Strings: Question::Strings(GROUP);
+            Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
         });
     });
 }
@@ -98,6 +100,7 @@ fn answers() {
             ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
             Clients: Answered::Clients(Report(vec![client()]));
             Strings: Answered::Strings(Report(strings));
+            Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
         });
     });
 }
@@ -324,7 +327,8 @@ fn led_stream() -> LedLog {
     let paused = LogCursor { figures, has_leases: true, deliveries, ..led_log().cursors.remove(0) };
     let view =
         StreamView { start: 5, next: 9, length: 4, last: Id::ZERO, last_removed: Id::ZERO, added: 9, cursors: 1 };
-    let usage = Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None };
+    let usage =
+        Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None, has_transactions: false };
     LedLog { log: GROUP, cursors: vec![paused], queue_lag_seconds: None, usage: Some(usage) }
 }
 
