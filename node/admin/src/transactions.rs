@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::{Caller, Describe, TransactionalId};
+use node_core::access::Caller;
 use node_core::groups::{NotAborted, TransactionFilter, TransactionReport};
 use node_core::monitor::HeldPartition;
 use node_core::rooms::Rooms;
@@ -25,15 +25,14 @@ pub struct WhichTransactions {
 
 /// The transactions that are open or ending
 #[utoipa::path(get, path = "/v1/transactions", tag = "transactions", params(WhichTransactions),
-    responses((status = 200, description = "The transactions that the caller may describe, sorted by id", body = Vec<TransactionReport>,
+    responses((status = 200, description = "The transactions of the coordinators that answer, sorted by id", body = Vec<TransactionReport>,
         headers(("flotilla-incomplete" = String, description = "Present if transactions may be missing, and says why")))))]
 pub async fn list_transactions(
     State(rooms): State<Rooms>,
-    Extension(caller): Extension<Caller>,
     InQuery(which): InQuery<WhichTransactions>,
 ) -> GatheredJson<TransactionReport> {
     let filter = if which.all == Some(true) { TransactionFilter::All } else { TransactionFilter::Unfinished };
-    GatheredJson(rooms.groups.transactions(&caller, filter).await)
+    GatheredJson(rooms.groups.transactions(filter).await)
 }
 
 /// One transactional id, and its latest transaction
@@ -42,11 +41,9 @@ pub async fn list_transactions(
         (status = "default", description = "There is no such id, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
 pub async fn describe_transaction(
     State(rooms): State<Rooms>,
-    Extension(caller): Extension<Caller>,
     InPath(id): InPath<String>,
 ) -> Result<Json<TransactionReport>, Problem> {
-    let permit = rooms.access.authorize(&caller, Describe, TransactionalId(&id))?;
-    let found = rooms.groups.transaction(&caller, permit).await?;
+    let found = rooms.groups.transaction(&id).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(format!("there is no transactional id \"{id}\"")))
 }
 

@@ -18,10 +18,8 @@ pub async fn list(request: &Request) -> Result<Page> {
         Some(_) => (TransactionFilter::All, button(&request.with(&[("all", "")]), "Only unfinished")),
         None => (TransactionFilter::Unfinished, button(&request.with(&[("all", "1")]), "All ids")),
     };
-    let (mut transactions, mut held) = tokio::join!(
-        request.rooms.groups.transactions(&request.caller, which),
-        request.rooms.monitor.held_partitions(None),
-    );
+    let (mut transactions, mut held) =
+        tokio::join!(request.rooms.groups.transactions(which), request.rooms.monitor.held_partitions(None),);
     let matches = request.filter();
     transactions.rows.retain(|it| matches(&it.id) || it.partitions.iter().any(|partition| matches(&partition.topic)));
     held.rows.retain(|it| matches(&it.log.topic) || matches(it.transactional_id.as_deref().unwrap_or_default()));

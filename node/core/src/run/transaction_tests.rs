@@ -109,8 +109,7 @@ impl Client {
     }
 
     async fn state(&self) -> String {
-        let report = self.rooms.groups.transaction(&Caller::owner(), Permit::node(TransactionalId(ID))).await;
-        report.unwrap().unwrap().state
+        self.rooms.groups.transaction(ID).await.unwrap().unwrap().state
     }
 
     fn open_partitions(&self) -> Vec<i32> {

@@ -44,7 +44,7 @@ impl Groups {
         if !dry_run {
             self.abort_at_coordinator(key, id).await?;
         }
-        Ok(self.shown_to(caller, report))
+        Ok(report)
     }
 
     /// Aborts the whole transaction that a producer has open in a partition which this node leads.

@@ -38,7 +38,10 @@ impl Groups {
                 .collect()
         };
         let by_shard = self.read_shards(of_shard).await?;
-        Ok(self.all_shown_to(caller, by_shard.into_iter().flatten().collect()))
+        let access = self.0.cluster.access();
+        let is_shown =
+            |report: &TransactionReport| access.may(caller, Operation::Describe, &TransactionalId(&report.id));
+        Ok(by_shard.into_iter().flatten().filter(is_shown).map(|report| self.shown_to(caller, report)).collect())
     }
 
     /// DescribeTransactions, on the id's coordinator. `None`: there is no such id.
@@ -53,8 +56,8 @@ impl Groups {
             .map(|known| self.shown_to(caller, self.report_of_id(&self.image(), id.0, &known, &known.participants))))
     }
 
-    /// The ids of the whole cluster that the caller may describe, in order.
-    pub async fn transactions(&self, caller: &Caller, filter: TransactionFilter) -> Gathered<TransactionReport> {
+    /// The ids of the whole cluster, in order. Like the list of groups it is for viewers, and no ACL hides a name.
+    pub async fn transactions(&self, filter: TransactionFilter) -> Gathered<TransactionReport> {
         let is_possible = !matches!(&filter, TransactionFilter::Id(id) if check_length(id).is_err());
         let shards = if is_possible { self.shards_with_transactions() } else { 0 };
         let answers = join_all(Vec::from_iter((0..shards).map(|shard| self.list_shard(shard, filter.clone())))).await;
@@ -73,16 +76,12 @@ impl Groups {
             }
         }
         rows.sort_by(|one, other| one.id.cmp(&other.id));
-        Gathered { rows: self.all_shown_to(caller, rows), lacks: lacks(&lacking) }
+        Gathered { rows, lacks: lacks(&lacking) }
     }
 
     /// One id, from any node. `None`: there is no such id.
-    pub async fn transaction(
-        &self,
-        caller: &Caller,
-        id: Permit<Describe, TransactionalId<'_>>,
-    ) -> Result<Option<TransactionReport>, AskError> {
-        Ok(self.look_up_id(id.0).await?.map(|(_, report)| self.shown_to(caller, report)))
+    pub async fn transaction(&self, id: &str) -> Result<Option<TransactionReport>, AskError> {
+        Ok(self.look_up_id(id).await?.map(|(_, report)| report))
     }
 
     /// The ids of unfinished transactions, without their partitions and groups. A key is missing if its coordinator
@@ -251,17 +250,11 @@ impl Groups {
     }
 
     /// Leaves out the topics and groups that the caller may not describe.
-    pub(super) fn shown_to(&self, caller: &Caller, mut report: TransactionReport) -> TransactionReport {
+    fn shown_to(&self, caller: &Caller, mut report: TransactionReport) -> TransactionReport {
         let access = self.0.cluster.access();
         report.partitions.retain(|one| access.may(caller, Operation::Describe, &Resource::topic(&one.topic)));
         report.groups.retain(|group| access.may(caller, Operation::Describe, &Resource::group(group)));
         report
-    }
-
-    fn all_shown_to(&self, caller: &Caller, mut reports: Vec<TransactionReport>) -> Vec<TransactionReport> {
-        let access = self.0.cluster.access();
-        reports.retain(|report| access.may(caller, Operation::Describe, &TransactionalId(&report.id)));
-        reports.into_iter().map(|report| self.shown_to(caller, report)).collect()
     }
 }
 
