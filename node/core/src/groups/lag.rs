@@ -131,22 +131,12 @@ impl Groups {
         groups.into_iter().map(|report| report.group).collect()
     }
 
-    /// The groups that this node coordinates, with lags in records only. No leader reads its log for that, unless
-    /// transactions are in use: only the log tells a marker from a record.
+    /// The groups that this node coordinates, with lags in records only. No leader reads its log for that, so
+    /// markers and aborted records count.
     pub(crate) async fn record_lags_here(&self) -> Vec<ConsumerGroup> {
         let mut groups = self.reports_here();
-        if self.knows_transactional_ids() {
-            self.look_up(&mut groups, |row| row.committed).await;
-        } else {
-            self.look_up(&mut groups, |_| Some(i64::MAX)).await;
-        }
+        self.look_up(&mut groups, |_| Some(i64::MAX)).await;
         groups.into_iter().map(|report| report.group).collect()
-    }
-
-    /// Whether a shard with a replica on this node has a transactional id.
-    fn knows_transactional_ids(&self) -> bool {
-        let mut shards = self.router.locals().into_iter().filter(|local| local.shard().is_some());
-        shards.any(|local| local.raft().coordinator(|machine| machine.transactions().next().is_some()) == Some(true))
     }
 
     fn reports_here(&self) -> Vec<Report> {
