@@ -126,7 +126,7 @@ groups:
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "The transaction {{ $labels.transactional_id }} has held up the readers of {{ $labels.topic }} for {{ $value }} s. Check its producer; `flotilla transaction abort ID` ends it at once, and its records are then never delivered."
+          summary: "{{ if $labels.transactional_id }}The transaction {{ $labels.transactional_id }}{{ else }}A transaction that no coordinator names{{ end }} has held up the readers of {{ $labels.topic }} for {{ $value }} s. Check its producer; `flotilla transaction abort ID` ends it at once, and its records are then never delivered."
           runbook: docs/runbook.md#a-transaction-holds-readers-up
       - alert: ClockWrong
         expr: max by (cluster_id) (flotilla:findings{kind=~"clock_wrong|clocks_differ"}) > 0

@@ -22,8 +22,12 @@ COMMON_OPTIONS = re.compile(r"(-\w, )?--(help|version|output|bootstrap|vhost)( |
 RARE_METRICS = {
     "connections_failed": ("counter", ["listener"]),
     "connections_refused": ("counter", ["listener"]),
+    "long_transaction_seconds": ("gauge", ["transactional_id", "topic"]),
+    "oldest_transaction_seconds": ("gauge", ["topic"]),
+    "open_transactions": ("gauge", ["topic"]),
     "replicas_differ_at_index": ("gauge", ["group", "nodes"]),
     "request_errors": ("counter", ["protocol", "api"]),
+    "unstable_records": ("gauge", ["topic"]),
 }
 # These commands cause the first event of all others.
 USE = """flotilla queue declare jobs && seq 2 | flotilla topic produce jobs &&

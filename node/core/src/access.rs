@@ -49,7 +49,7 @@ pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, pla
 pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
 pub use question::CheckedResource;
-pub(crate) use remedy::{Remedy, quoted, remedies};
+pub(crate) use remedy::{Remedy, argument, remedies};
 pub use rights::{GroupName, TransactionalId};
 pub use verdict::AccessDecision;
 

@@ -156,12 +156,20 @@ fn expression_for(Family { right: Right { resource, .. }, rule }: &Family) -> St
 
 /// Whether a rule can hold the resource's texts, and every shell takes them literally within single quotes.
 fn is_plain(resource: &Resource<'_>) -> bool {
-    let is_odd = |letter: char| letter.is_control() || matches!(letter, '\'' | '\\');
     let mut texts = resource.vhost.iter().chain(&resource.key).chain([&resource.name]);
     !resource.name.is_empty() && texts.all(|text| text.len() <= NAME_BYTES_MAX && !text.contains(is_odd))
 }
 
-pub(crate) fn quoted(text: &str) -> String {
+fn is_odd(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\'' | '\\')
+}
+
+/// A name that a client has chosen, as the argument of a command; `None` if it is not safe to paste.
+pub(crate) fn argument(name: &str) -> Option<String> {
+    (!name.starts_with('-') && !name.contains(is_odd)).then(|| quoted(name))
+}
+
+fn quoted(text: &str) -> String {
     let is_word =
         !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-/@".contains(letter));
     if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

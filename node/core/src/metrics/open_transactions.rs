@@ -67,11 +67,14 @@ impl Collector for OpenTransactions {
         };
         gauge("open_transactions", "Open transactions, each counted in all of its partitions", |row| row.open as f64)?;
         gauge("oldest_transaction_seconds", "Age of the oldest open transaction in seconds", |row| row.oldest_seconds)?;
-        let help = "Records between the last stable offset and the end, for which readers of committed records wait";
-        gauge("unstable_records", help, |row| row.records as f64)?;
+        gauge("unstable_records", "Records between the last stable offset and the end", |row| row.records as f64)?;
 
-        let help = "Age in seconds of a transaction that is open for half of its timeout and at least a minute";
-        let mut family = encoder.encode_descriptor("long_transaction_seconds", help, None, Gauge)?;
+        let mut family = encoder.encode_descriptor(
+            "long_transaction_seconds",
+            "Age in seconds of a transaction that is open for half of its timeout and at least a minute",
+            None,
+            Gauge,
+        )?;
         let mut long = shown.long_seconds.iter();
         long.try_for_each(|(label, seconds)| ConstGauge::new(*seconds).encode(family.encode_family(label)?))
     }

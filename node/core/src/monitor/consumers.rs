@@ -87,7 +87,7 @@ impl Monitor {
 
     /// After a pause, a replica may take itself for the leader although heartbeats name its successor, which reports
     /// the same backlog.
-    fn leads(&self, log: GroupId) -> bool {
+    pub(super) fn leads(&self, log: GroupId) -> bool {
         self.leader(log).node == Some(self.node_id())
     }
 

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use super::Monitor;
 use super::consumer::ConsumedLog;
 use super::lag::SLOW_MS;
-use crate::access::quoted;
+use crate::access::argument;
 use crate::base::Gathered;
 use crate::config::units::duration_in_words;
 use crate::groups::PartitionTransactions;
@@ -59,7 +59,7 @@ impl HeldPartition {
             "Check its producer, and restart it if it hangs. Its timeout is {}; `flotilla transaction abort {}` ends \
              it at once, and its records are then never delivered.",
             in_seconds(timeout_ms),
-            quoted(id)
+            argument(id).unwrap_or_else(|| "ID".to_owned())
         )
     }
 }
@@ -68,7 +68,7 @@ impl HeldPartition {
 impl fmt::Display for HeldPartition {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.transactional_id {
-            Some(id) => write!(out, "transaction {}", quoted(id))?,
+            Some(id) => write!(out, "transaction {}", argument(id).unwrap_or_else(|| format!("{id:?}")))?,
             None => write!(out, "a transaction of producer {}", self.producer_id)?,
         }
         let kind = LogKind::of_key(&self.log.kind).unwrap_or(LogKind::Topic);
@@ -104,7 +104,10 @@ impl Monitor {
 
     /// Updates the metrics of transactions from the partitions that this node leads, and returns the long ones.
     pub(super) async fn show_transactions(&self) -> Vec<HeldPartition> {
-        let open = self.groups.open_transactions_here();
+        // A leader that is cut off or deposed sees no marker, and would raise the alert for an ended transaction.
+        let has_majority = |log| self.router.local(log).is_some_and(|local| self.router.leads_on(&local));
+        let mut open = self.groups.open_transactions_here();
+        open.retain(|partition| self.leads(partition.log) && has_majority(partition.log));
         let long = self.long_among(open.clone()).await;
 
         let by_topic = open.iter().map(|partition| {
@@ -193,5 +196,10 @@ mod tests {
         assert_eq!(named.to_string(), what);
         assert!(named.advice().contains("`flotilla transaction abort 'till 1'`"));
         assert!(held(120, None).to_string().starts_with("a transaction of producer 7 has"));
+
+        for id in [r"a\'; reboot #", "a\nb", "--dry-run"] {
+            let odd = HeldPartition { transactional_id: Some(id.to_owned()), ..named.clone() };
+            assert!(odd.advice().contains("`flotilla transaction abort ID`") && !odd.to_string().contains('\n'));
+        }
     }
 }

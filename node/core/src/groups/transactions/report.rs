@@ -127,10 +127,20 @@ impl Groups {
         }
 
         let by_node = self.ask_each(request).await;
+        let has_answered = |log| self.leader(log).node.is_some_and(|node| by_node.contains_key(&node));
         let image = self.image();
-        let silent = image.nodes.keys().filter(|node| self.is_alive(**node) && !by_node.contains_key(*node));
-        let lacking = Vec::from_iter(silent.map(|node| AskError::NoAnswer(*node).to_string()));
-        Gathered { rows: by_node.into_values().flatten().collect(), lacks: lacks(&lacking) }
+        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        let mut lacking = Vec::new();
+        if let silent @ 1.. = partitions.filter(|partition| !has_answered(partition.group)).count() {
+            lacking.push(format!("no leader answers for {silent} of the partitions"));
+        }
+
+        // A deposed leader may answer too.
+        let mut rows = Vec::new();
+        for (node, open) in by_node {
+            rows.extend(open.into_iter().filter(|row| self.leader(row.log).node == Some(node)));
+        }
+        Gathered { rows, lacks: lacks(&lacking) }
     }
 
     /// How many shards may hold a transaction.
