@@ -26,8 +26,6 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a question waits for the leader of an empty log to learn its end, and how often it looks.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const NEW_LEADER_INTERVAL: Duration = Duration::from_millis(5);
-/// Each scrape asks for the age of each lag, so it must not read through a large aborted transaction.
-const ABORTED_BYTES_MAX: usize = 1 << 20;
 
 impl Log {
     /// Finds the offset at a position.
@@ -123,18 +121,14 @@ impl Log {
         Ok(found)
     }
 
-    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted. Beyond
-    /// `ABORTED_BYTES_MAX`, an aborted record counts.
+    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted.
     ///
     /// # Errors
     /// The log cannot be read.
     pub(crate) async fn timestamp_at(&self, local: &LocalPartition, offset: i64) -> Result<Option<i64>, Error> {
         let (bounds, mut found) = (bounds(local)?, None);
-        let mut skipped_bytes = 0;
         let look = |batch: LiveBatch| {
-            if batch.kind == BatchKind::Aborted && skipped_bytes < ABORTED_BYTES_MAX {
-                skipped_bytes += batch.bytes.len();
-            } else {
+            if batch.kind != BatchKind::Aborted {
                 found = first_in(&batch, i64::MIN, offset);
             }
             if found.is_none() { Step::Next } else { Step::StopAfter }

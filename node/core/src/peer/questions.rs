@@ -266,7 +266,7 @@ pub struct PartitionLag {
     /// The offset after the last record. Null if the partition's leader does not answer.
     pub end: Option<i64>,
     /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is
-    /// committed. It is 0 if only markers of transactions and up to 1 MiB of aborted records are left.
+    /// committed. It is 0 if only markers of transactions and less than 4 MiB of aborted records are left.
     pub lag: Option<i64>,
     /// The age of the next record to read, in seconds. It is 0 if the group has read everything.
     pub lag_seconds: Option<f64>,

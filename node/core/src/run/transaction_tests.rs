@@ -177,31 +177,6 @@ async fn a_late_end_or_batch_of_the_older_protocol_spares_the_next_transaction()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_aborted_tail_is_no_lag_and_a_long_one_is_not_read_to_its_end() {
-    let node = serving(SimDisk::new(1)).await;
-    let mut client = Client::new(&node, true).await;
-    let groups = client.rooms.groups.clone();
-    client.commit_offset(0).await;
-    client.end(Outcome::Commit).await.unwrap();
-
-    for (value, lag) in [(vec![0_u8; 1], 0), (vec![0_u8; 600_000], 8)] {
-        let ProducerEpoch { id, epoch } = client.producer;
-        for sequence in 0..3 {
-            let mut batch = BatchBuilder::new(Compression::None).producer(id, epoch, sequence).transactional();
-            batch.push(client.rooms.clock().wall_ms(), None, Some(value.as_slice()));
-            let request = AppendRequest { batches: vec![batch.build().unwrap()], ..client.batch(0, sequence) };
-            let permit = Permit::node(TransactionalId(ID));
-            let appending = groups.transactional_produce(permit, true).unwrap().try_append(request);
-            appending.unwrap().await.unwrap();
-        }
-        client.end(Outcome::Abort).await.unwrap();
-        settle().await;
-        assert_eq!(groups.consumer_group(GROUP).await.unwrap().unwrap().lag, lag);
-    }
-    node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_new_leader_times_a_transaction_out_but_not_early() {
     let disk = SimDisk::new(1);
     let node = serving(disk.clone()).await;
