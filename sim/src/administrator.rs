@@ -59,7 +59,7 @@ impl Change {
     }
 
     /// Returns a version of the image that has the change.
-    async fn make(self, rooms: Rooms) -> Result<u64, NotSecured> {
+    async fn make(self, rooms: Rooms, has_transactions: bool) -> Result<u64, NotSecured> {
         let (cluster, owner) = (&rooms.cluster, Caller::owner());
         if let Some(new) = self.grants() {
             let password = Some(passwords::keys_of(&new.text()).await?);
@@ -69,6 +69,9 @@ impl Change {
             if new == Password::WORKLOAD {
                 for (kind, name) in [(Kind::Topic, ANY), (Kind::Group, ANY), (Kind::Cluster, CLUSTER_NAME)] {
                     changes.push(SecurityChange::AddAcl(allowing(new, Operation::All, kind, name)));
+                }
+                if has_transactions {
+                    changes.push(SecurityChange::AddAcl(allowing(new, Operation::All, Kind::TransactionalId, ANY)));
                 }
             }
             cluster.secure_all(&owner, changes).await?;
@@ -96,10 +99,12 @@ pub struct Administrator {
     resting: VecDeque<Password>,
     last_user: u32,
     rule_maker: RuleMaker,
+    /// Whether the workload needs the right to transactional ids.
+    has_transactions: bool,
 }
 
 impl Administrator {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, has_transactions: bool) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed ^ 0xAD31);
         Self {
             close_at: Duration::from_millis(rng.random_range(CLOSE_MS)).min(heal_time()),
@@ -109,6 +114,7 @@ impl Administrator {
             resting: VecDeque::new(),
             last_user: Password::WORKLOAD.user,
             rule_maker: RuleMaker::new(seed),
+            has_transactions,
         }
     }
 
@@ -142,7 +148,8 @@ impl Administrator {
         if let Some(old) = change.revokes() {
             history.logins.life(old).doubted.get_or_insert(at);
         }
-        self.requests.push(Request { change, task: runtime.spawn(change.make(rooms.clone())) });
+        let task = runtime.spawn(change.make(rooms.clone(), self.has_transactions));
+        self.requests.push(Request { change, task });
     }
 
     /// The first two changes are idempotent, and are repeated until one is confirmed.

@@ -2,13 +2,17 @@
 //! node as if the others were lost for good. Each copy that arrives goes to `checker::backup_restores`.
 //! Invariant: every backup is ended on each node that it has begun on, so no log stays pinned.
 
+mod transactions;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use model::{GroupId, NodeId};
 use node_core::access::Caller;
 use node_core::backup::{Backups, ChosenReplica, NodeCut};
+use parking_lot::Mutex;
 use raft::backup::Frame;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -21,7 +25,9 @@ use crate::checker::committed_stays::CommittedStays;
 use crate::cluster::{State, View};
 use crate::disk::Disks;
 use crate::history::History;
+use crate::history::transactions::Reader;
 use crate::plan::{BEGIN_MS, heal_time};
+use transactions::RestoredTransactions;
 
 /// The first backup meets no fault, so every run restores something.
 const FIRST_BACKUP: Duration = Duration::from_millis(BEGIN_MS - 1_000);
@@ -39,18 +45,29 @@ enum Step {
     Copying(Calls<Vec<GroupCopy>>),
 }
 
+/// The pauses of one backup. The command waits for all nodes before it resumes any, but here each goes on by itself.
+#[derive(Default)]
+struct Pauses {
+    began: Duration,
+    has_one_ended: bool,
+    /// A node has paused after another has resumed, so the copies show no single moment.
+    are_staggered: bool,
+}
+
 pub struct Archivist {
     rng: SmallRng,
     /// The id of the last backup.
     id: u64,
     step: Step,
+    pauses: Arc<Mutex<Pauses>>,
     checker: BackupRestores,
 }
 
 impl Archivist {
     pub fn new(seed: u64) -> Self {
         let step = Step::Waiting { until: FIRST_BACKUP };
-        Self { rng: SmallRng::seed_from_u64(seed), id: 0, step, checker: BackupRestores::default() }
+        let rng = SmallRng::seed_from_u64(seed);
+        Self { rng, id: 0, step, pauses: Arc::default(), checker: BackupRestores::default() }
     }
 
     /// Takes the next step of a backup, once all nodes have finished the last one or died.
@@ -61,7 +78,10 @@ impl Archivist {
                 let id = self.id;
                 let reached = self.reach(views, history);
                 self.checker = BackupRestores::begin(views, disks, log);
-                let calls = reached.into_iter().filter_map(|view| call(view, |backups| cut(backups, id)));
+                let pauses = Arc::new(Mutex::new(Pauses { began: at, ..Pauses::default() }));
+                self.pauses = pauses.clone();
+                let calls =
+                    reached.into_iter().filter_map(|view| call(view, |backups| cut(backups, id, pauses.clone())));
                 self.step = Step::Cutting(calls.collect());
             }
             Step::Waiting { .. } => {}
@@ -72,8 +92,16 @@ impl Archivist {
             }
             Step::Copying(calls) => {
                 let Some(copies) = results(calls) else { return };
+                let mut restored = RestoredTransactions::default();
                 for copy in copies.into_values().flatten() {
-                    self.checker.restore(at, copy, log, history);
+                    match self.checker.restore(at, &copy, log, history) {
+                        Some(shard) => restored.add_shard(&copy, shard, history),
+                        None => restored.add_log(copy, views),
+                    }
+                }
+                let Pauses { began, are_staggered, .. } = *self.pauses.lock();
+                if !are_staggered {
+                    restored.read(at, Reader::Backup(began), history);
                 }
                 self.step = Step::Waiting { until: at + Duration::from_millis(self.rng.random_range(INTERVAL_MS)) };
             }
@@ -114,9 +142,13 @@ fn results<T>(calls: &mut Calls<T>) -> Option<BTreeMap<NodeId, T>> {
     Some(calls.iter_mut().filter_map(|(node, call)| Some((*node, call.now_or_never()?.ok()?))).collect())
 }
 
-async fn cut(backups: Backups, id: u64) -> Option<NodeCut> {
+async fn cut(backups: Backups, id: u64, pauses: Arc<Mutex<Pauses>>) -> Option<NodeCut> {
     backups.pause(&Caller::owner(), id).await.ok()?;
+    let is_late = pauses.lock().has_one_ended;
+    pauses.lock().are_staggered |= is_late;
+
     sleep(PAUSE_LENGTH).await;
+    pauses.lock().has_one_ended = true;
     backups.resume(id).await.ok()
 }
 
@@ -142,16 +174,16 @@ fn begin_copies(views: &[View], cuts: &BTreeMap<NodeId, NodeCut>, id: u64) -> Ca
 async fn copy_share(backups: Backups, id: u64, share: BTreeMap<GroupId, ChosenReplica>) -> Vec<GroupCopy> {
     let mut copies = Vec::new();
     for (group, source) in share {
-        if let Some(frames) = read(&backups, id, group, source).await {
-            copies.push(GroupCopy { group, source, frames });
+        if let Some(bytes) = read(&backups, id, group, source).await {
+            copies.push(GroupCopy { group, source, bytes });
         }
     }
     backups.end(id);
     copies
 }
 
-async fn read(backups: &Backups, id: u64, group: GroupId, source: ChosenReplica) -> Option<Vec<Frame>> {
-    let mut frames = Vec::new();
+async fn read(backups: &Backups, id: u64, group: GroupId, source: ChosenReplica) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
     let mut next = source.indexes.first;
     while next <= source.indexes.last {
         let piece = backups.read(&Caller::owner(), id, group, next).await.ok()?;
@@ -159,8 +191,8 @@ async fn read(backups: &Backups, id: u64, group: GroupId, source: ChosenReplica)
         let mut rest = &piece[..];
         while let Some(frame) = Frame::read(&mut rest).expect("a node gives whole frames") {
             next = frame.index + 1;
-            frames.push(frame);
         }
+        bytes.extend_from_slice(&piece);
     }
-    Some(frames)
+    Some(bytes)
 }

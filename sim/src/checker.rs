@@ -80,6 +80,10 @@ pub mod stream_once;
 pub mod stream_order;
 pub mod streams_agree;
 pub mod streams_drain;
+pub mod transaction_aborted;
+pub mod transaction_offsets;
+pub mod transaction_whole;
+pub mod transactions_end;
 pub mod ttl_ends;
 pub mod ttl_not_early;
 pub mod users_known;
@@ -154,6 +158,9 @@ pub const ALL: &[Checker] = &[
     ("S25 ChannelsWhole", channels_whole::check),
     ("S26 LockHeldOnce", lock_one_holder::check),
     ("S26 TtlsHold", ttl_not_early::check),
+    ("S27 AbortedUnseen", transaction_aborted::check),
+    ("S27 TransactionsWhole", transaction_whole::check),
+    ("S27 OffsetsAgree", transaction_offsets::check),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),
@@ -162,6 +169,7 @@ pub const ALL: &[Checker] = &[
     ("L10 StreamsDrain", streams_drain::check),
     ("L11 NatsFlows", nats_flows::check),
     ("L12 TtlsEnd", ttl_ends::check),
+    ("L13 TransactionsEnd", transactions_end::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

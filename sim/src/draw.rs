@@ -49,6 +49,8 @@ pub enum Workload {
     Grants,
     /// Locks, deduplication and a stream that expires, at the Redis door. Beside `nats`, also messages with a TTL.
     Locks,
+    /// Kafka's transactions, read through Kafka, a queue and a Redis group.
+    Transactions,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -60,7 +62,7 @@ impl Workload {
             Self::Deposed | Self::Grants => 100,
             Self::Log => 75,
             Self::Backups => 60,
-            Self::Table | Self::Admins | Self::Groups | Self::Queues => 50,
+            Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
             Self::Restores => 40,
             Self::Probes | Self::Redis | Self::Library | Self::Nats => 33,
             Self::Locks => 25,
@@ -145,6 +147,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
+        Workload::Transactions => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

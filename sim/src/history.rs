@@ -14,6 +14,7 @@ pub mod queues;
 pub mod rights;
 pub mod streams;
 pub mod table;
+pub mod transactions;
 pub mod troubles;
 
 use std::collections::BTreeMap;

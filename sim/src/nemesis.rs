@@ -44,6 +44,10 @@ const QUEUEING_SALT: u64 = 0x7175_6575;
 const UPGRADING: f64 = 0.15;
 const UPGRADING_SALT: u64 = 0x7570_6772;
 
+/// The share of runs with transactions that get extra faults for their coordinators.
+const COORDINATING: f64 = 0.5;
+const COORDINATING_SALT: u64 = 0x636f_6f72;
+
 const REKEYING_SALT: u64 = 0x7265_6b65;
 const SKEWING_SALT: u64 = 0x736b_6577;
 
@@ -125,6 +129,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
         &scenarios::MOVING,
         &scenarios::OPERATING,
         &scenarios::QUEUES,
+        &scenarios::COORDINATORS,
         &scenarios::UPGRADING,
         &scenarios::REKEYING,
         &scenarios::SKEWING,
@@ -135,6 +140,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
 pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let is_closed = workloads.contains(&Workload::Logins);
     let is_skewed = skews_a_clock(seed, &workloads);
+    let has_transactions = workloads.contains(&Workload::Transactions);
     let setup = Setup { workloads, ..Setup::default() };
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
@@ -169,6 +175,10 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let damaged = acts.iter().any(|act| act.fault.damages().is_some());
     if !damaged && rng.random_bool(QUEUEING) {
         play(&scenarios::QUEUES, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
+    }
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ COORDINATING_SALT);
+    if !damaged && has_transactions && rng.random_bool(COORDINATING) {
+        play(&scenarios::COORDINATORS, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
     // An older release stores no users.

@@ -127,6 +127,21 @@ pub const GUARDED: &str = "guarded";
 /// The Redis stream of that user. Its topic has another name, and a prefix [`GUARDED`] covers only the key.
 pub const GUARDED_KEY: &str = "guarded:key";
 
+/// The topics of transactions, each of one partition. A Redis group and the copier read the first.
+pub const ORDERS: &str = "orders";
+/// This one is a queue too.
+pub const SHIPMENTS: &str = "shipments";
+/// This one is compacted.
+pub const BALANCES: &str = "balances";
+/// This one has the copier's output.
+pub const RECEIPTS: &str = "receipts";
+/// In the order of their creation. Faults meet the first partitions of a run most often.
+pub const TRANSACTION_TOPICS: [&str; 4] = [BALANCES, SHIPMENTS, ORDERS, RECEIPTS];
+/// The group whose offset the copier commits.
+pub const COPIERS: &str = "copiers";
+/// The coordinator shards of a run with groups or transactions.
+pub const SHARDS: u32 = 2;
+
 /// A group of the workload.
 #[derive(Clone, Copy)]
 pub struct Group {

@@ -469,7 +469,7 @@ impl Probe {
 }
 
 /// A hash of what all replicas must share at an applied index, even those restored from a checkpoint: the log's digest
-/// and counters, the leader epochs, the producers, the cursors and the dead-letter inbox.
+/// and counters, the leader epochs, the producers, their transactions, the cursors and the dead-letter inbox.
 fn fingerprint(machine: &PartitionMachine) -> u64 {
     let state = machine.state();
     let mix = |sum: u64, word: u64| (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
@@ -477,6 +477,8 @@ fn fingerprint(machine: &PartitionMachine) -> u64 {
         let batches = producer.batches.iter().flat_map(|batch| [batch.first_sequence as u64, batch.base_offset as u64]);
         [producer.id as u64, producer.epoch as u64].into_iter().chain(batches)
     });
+    let open = machine.open_transactions().flat_map(|open| [open.first_offset as u64, open.begin.number]);
+    let producers = producers.chain(open).chain([machine.markers_end() as u64]);
     let cursors = machine.cursors().flat_map(|(cursor, set)| {
         let (state, counts) = (set.state(), set.counts(i64::MIN));
         let numbers = [state.floor as u64, state.next as u64, counts.ready, counts.delayed, counts.dead_pending];

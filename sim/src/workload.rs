@@ -21,6 +21,7 @@ pub mod streams;
 mod subjects;
 pub mod table;
 pub mod tenant;
+pub mod transactions;
 pub mod trim;
 
 use std::cell::RefCell;
@@ -93,6 +94,11 @@ pub async fn run(
         logins::prepare(&history).await;
     }
     let mut tasks = JoinSet::new();
+    if has(Workload::Transactions) {
+        // The shards become the first partitions, at which the nemesis aims.
+        groups::prepare(nodes).await;
+        tasks.spawn_local(transactions::run(seed, calls.clone(), history.clone()));
+    }
     // First, so that the streams are among the partitions that faults pick.
     if has(Workload::Nats) {
         tasks.spawn_local(nats::run(seed, calls.clone(), history.clone()));
@@ -134,7 +140,7 @@ pub async fn run(
             Workload::Restores => {
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
-            Workload::Redis | Workload::Nats | Workload::Locks => {}
+            Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions => {}
             Workload::Backups | Workload::Deposed | Workload::Grants => {}
         }
     }

@@ -84,7 +84,8 @@ pub fn run(seed: u64, schedule: &Schedule, fail_fast: bool, history: History) ->
     let (caller, calls) = mpsc::channel(1);
     let workloads = schedule.setup.workloads.clone();
     world.sim.client("clients", workload::run(seed, NODES, workloads, RoomCalls(caller), history.clone()));
-    world.go(schedule, fail_fast, calls, schedule.has(Workload::Logins).then(|| Administrator::new(seed)));
+    let administrator = || Administrator::new(seed, schedule.has(Workload::Transactions));
+    world.go(schedule, fail_fast, calls, schedule.has(Workload::Logins).then(administrator));
     drop(world);
     let mut history = history.take();
     if !fail_fast || history.violations.is_empty() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use model::command::{Payload, Tag};
+use model::coordinator::CoordinatorMachine;
 use model::retention::Segment;
 use model::{GroupId, NodeId, ReplicaId};
 use node_core::backup::ChosenReplica;
@@ -28,7 +29,8 @@ pub const RESTORED: &str = "copies restored";
 pub struct GroupCopy {
     pub group: GroupId,
     pub source: ChosenReplica,
-    pub frames: Vec<Frame>,
+    /// The encoded frames.
+    pub bytes: Vec<u8>,
 }
 
 /// What one backup must hold.
@@ -62,20 +64,29 @@ impl BackupRestores {
         Self { groups }
     }
 
-    /// Restores `copy` on an empty disk, and checks the result.
-    pub fn restore(&self, at: Duration, copy: GroupCopy, log: &CommittedStays, history: &mut History) {
-        let GroupCopy { group, source, frames } = copy;
+    /// Restores `copy` on an empty disk, and checks the result. Returns the restored machine of a shard.
+    pub fn restore(
+        &self,
+        at: Duration,
+        copy: &GroupCopy,
+        log: &CommittedStays,
+        history: &mut History,
+    ) -> Option<CoordinatorMachine> {
+        let GroupCopy { group, source, .. } = *copy;
         // The group is younger than the backup.
-        let Some(expected) = self.groups.get(&group) else { return };
+        let expected = self.groups.get(&group)?;
         let synced = expected.synced.get(&source.node).copied().unwrap_or(0);
         let due = if source.is_whole { expected.acknowledged } else { synced };
 
         let disk = SimDisk::new(0);
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
-        let fault = match runtime.block_on(restore_and_start(&disk, group, expected.kind, frames)) {
+        let started = runtime.block_on(restore_and_start(&disk, group, expected.kind, &copy.bytes));
+        let fault = match &started {
             Err(error) => Some(format!("cannot be restored: {error:#}")),
-            Ok(applied) if applied < due => Some(format!("ends with entry {applied}, and lacks entry {due}")),
+            Ok(Started { applied, .. }) if *applied < due => {
+                Some(format!("ends with entry {applied}, and lacks entry {due}"))
+            }
             Ok(_) => first_changed(&disk, group, due, log).map(|index| format!("has another entry {index}")),
         };
 
@@ -83,6 +94,7 @@ impl BackupRestores {
         if let Some(fault) = fault {
             history.violate(at, format!("S18 BackupRestores: the copy of group {group} {fault}: {source:?}"));
         }
+        started.ok()?.shard
     }
 }
 
@@ -110,20 +122,25 @@ fn first_changed(disk: &SimDisk, group: GroupId, due: u64, log: &CommittedStays)
     None
 }
 
-/// Returns the last entry that the restored replica has applied at its start.
-async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, frames: Vec<Frame>) -> anyhow::Result<u64> {
+/// A restored replica at its start.
+struct Started {
+    applied: u64,
+    shard: Option<CoordinatorMachine>,
+}
+
+async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, mut bytes: &[u8]) -> anyhow::Result<Started> {
     let replica = ReplicaId::new(NodeId(1), 1);
     let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
     let restore =
         Restore { group, kind, replica, voters: [replica].into(), segment: Segment::default(), lifts_deadlines: false };
-    restore.write(&writer, &reader, &mut frames.into_iter().map(Ok)).await?;
+    restore.write(&writer, &reader, &mut std::iter::from_fn(|| Frame::read(&mut bytes).transpose())).await?;
     disk.crash(0);
 
     let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
     let groups = RaftGroups::new(raft::Options::default(), writer, reader, Arc::new(NoPeers));
-    let applied = groups.open(group, kind, replica, None).await?.applied();
-    let index = *applied.borrow();
-    Ok(index)
+    let raft = groups.open(group, kind, replica, None).await?;
+    let applied = *raft.applied().borrow();
+    Ok(Started { applied, shard: raft.coordinator(CoordinatorMachine::clone) })
 }
 
 struct NoPeers;

@@ -10,6 +10,7 @@ use crate::history::nats::{ARCHIVE, Arrival, CHORES, CONSUMERS, Notice, STREAMS,
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
 use crate::history::streams::{self, Acknowledgement, Entry};
+use crate::history::transactions::{Reader, Record, RecordId};
 use crate::history::{History, Partition, Place, Serial};
 use crate::plan::LEDGER;
 use crate::workload::produce::sending;
@@ -144,6 +145,37 @@ impl GroupSample {
     /// A client reads the committed offset of partition 0.
     pub fn fetch(&mut self, (begun, ended): (u64, u64), found: Option<(i64, usize)>) {
         self.history.groups.fetches.push(Fetch { cursor: ("g", 0), during: (at(begun), at(ended)), found });
+    }
+}
+
+/// A history of transactions, with times in seconds.
+#[derive(Default)]
+pub struct TransactionSample {
+    pub history: History,
+    next_offset: i64,
+}
+
+impl TransactionSample {
+    /// A transaction writes a record to each of `topics`, and may ask for its commit. It gets no answer.
+    pub fn write(&mut self, topics: &[&'static str], asked: Option<u64>) -> Vec<RecordId> {
+        let transactions = &mut self.history.groups.transactions;
+        let ids = transactions.begin("id", topics.iter().map(|topic| Record::new(topic, None)).collect()).concat();
+        for id in &ids {
+            transactions.place(*id, self.next_offset);
+            self.next_offset += 1;
+        }
+        transactions.all[ids[0].transaction].may_commit = asked.map(at);
+        ids
+    }
+
+    /// A reader gets these records, which may be none.
+    pub fn see(&mut self, reader: Reader, ids: &[RecordId], seconds: u64) {
+        let transactions = &mut self.history.groups.transactions;
+        transactions.readings.entry(reader).or_default();
+        for id in ids {
+            let (topic, value) = (transactions.record(*id).topic, transactions.value(*id));
+            transactions.see(at(seconds), reader, topic, None, value.as_bytes());
+        }
     }
 }
 

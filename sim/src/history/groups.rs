@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::transactions::Transactions;
+
 /// A group's name and a partition of its topic.
 pub type Cursor = (&'static str, i32);
 
@@ -116,6 +118,8 @@ pub struct Groups {
     pub producers: u32,
     /// When a group had committed everything.
     pub settled: BTreeMap<&'static str, Duration>,
+    /// Transactions have the same coordinators, and a workload of their own.
+    pub transactions: Transactions,
 }
 
 impl Groups {

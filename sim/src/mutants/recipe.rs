@@ -9,6 +9,7 @@ use crate::nemesis;
 use crate::nemesis::focus::{self, Lane};
 use crate::plan::NODES;
 use crate::schedule::Schedule;
+use crate::workload::transactions::{self, Ending};
 use crate::workload::{queues, streams};
 
 /// How long the faults of the first attempts last, and those of all later ones.
@@ -37,6 +38,7 @@ const CLOCK_JUMPS: Lane = &["a clock jumps an hour"];
 const SKEW: Lane = &["a clock is skewed"];
 const TRANSFERS: Lane = &["leaders are moved about"];
 const NEW_LEADERS: Lane = &["queues lose their leaders"];
+const SLOW_LINKS: Lane = &["a link is slow and lossy"];
 const MOVES: Lane = &["replicas are moved about"];
 const OPERATIONS: Lane = &["operators work on the cluster"];
 const UPGRADE: Lane = &["nodes are upgraded"];
@@ -60,6 +62,8 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
         Schedule::fork()
     } else if bug == Bug::OldAnswerConfirms {
         focus::late_answers(seed, workloads)
+    } else if bug == Bug::LateBatchOpens && attempts.is_multiple_of(2) {
+        focus::lossy_links(workloads)
     } else if (attempts + 1).is_multiple_of(USUAL_EVERY) || (lanes.is_empty() && attempts >= USUAL_EVERY) {
         nemesis::schedule(seed, NODES, workloads)
     } else {
@@ -68,7 +72,7 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     KeptRun { bug, seed, schedule }
 }
 
-/// Whether `seed` picks the kind of queue or stream that the bug needs.
+/// Whether `seed` picks the kind of queue, stream or transaction that the bug needs.
 fn can_show(bug: Bug, seed: u64) -> bool {
     let mut kinds = queues::kinds_of(seed).into_iter();
     match bug {
@@ -80,15 +84,17 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::LimitUnasked => kinds.all(|kind| kind.failures_max.is_none()),
         Bug::LossUncounted => kinds.any(|kind| kind.failures_max.is_some()),
         Bug::EveryCursorPins => streams::limit_of(seed) == streams::Limit::Bytes,
+        Bug::AbortedWinsKey | Bug::PendingOffsetsCount => transactions::favourite_of(seed) == Ending::Abort,
+        Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
+        Bug::OpenRecordMissing | Bug::LateEndRuns => transactions::favourite_of(seed) == Ending::Commit,
         _ => true,
     }
 }
 
 fn recipe(bug: Bug) -> Recipe {
-    use Bug::*;
-    use Workload::*;
+    use {Bug::*, Workload::*};
     match bug {
-        AcknowledgeBeforeSync | VoteNotSynced => Recipe::new(&[Table], &[]),
+        AcknowledgeBeforeSync | VoteNotSynced | PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
         SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
         LeaderRestore | DigestIgnored => Recipe::new(&[Log], &[POWER_BLINKS, SLOW_DISKS]),
@@ -110,7 +116,6 @@ fn recipe(bug: Bug) -> Recipe {
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
         RestNeverEnds => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
         OldAnswerConfirms => Recipe::new(&[Redis, Deposed], &[]),
-        PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
         ChangeForgotten => Recipe::new(&[Table], &[MOVES, DEATHS, SLOW_DISKS]),
@@ -143,8 +148,7 @@ fn recipe(bug: Bug) -> Recipe {
         UnreadCountsAsAcknowledged => Recipe::new(&[Redis], &[]),
         IdleUnconfirmed => Recipe::new(&[Redis, Deposed], &[ISOLATION]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
-        ExpectationIgnored | SkipRemoves | StretchCutShort => Recipe::new(&[Nats], &[]),
-        ForwardedForEachMatch => Recipe::new(&[Nats], &[]),
+        ExpectationIgnored | SkipRemoves | StretchCutShort | ForwardedForEachMatch => Recipe::new(&[Nats], &[]),
         ReaderRunsAhead => Recipe::new(&[Nats], &[LAGS, LAGS, LOST_ANSWERS, RESETS]),
         UnsentCounted => Recipe::new(&[Nats], &[SLOW_DISKS]),
         AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
@@ -152,6 +156,9 @@ fn recipe(bug: Bug) -> Recipe {
         ExpiryTrustsClock => Recipe::new(&[Locks], &[SKEW, TRANSFERS]),
         ExpiryIgnoresGeneration => Recipe::new(&[Locks], &[]),
         ResendJudgedAnew => Recipe::new(&[Locks], &[SLOW_DISKS, LAGS, RESETS, RESETS]),
+        OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
+        RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
+        LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
         ForkUnnoticed => Recipe::new(&[], &[]),
     }
 }

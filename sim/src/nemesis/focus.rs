@@ -54,6 +54,19 @@ pub fn late_answers(seed: u64, workloads: Workloads) -> Schedule {
     Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
 }
 
+/// A schedule in which all links lose packets, so that the messages of one connection overtake those of another.
+pub fn lossy_links(workloads: Workloads) -> Schedule {
+    let mut acts = Vec::new();
+    for from in 1..=NODES {
+        for to in (1..=NODES).filter(|to| *to != from) {
+            let scenario = "all links lose packets".to_owned();
+            let fault = Fault::Slow { from, to, delay_ms: 0, loss: 10 };
+            acts.push(Act { scenario, at_ms: BEGIN_MS, until_ms: Some(HEAL_MS), fault });
+        }
+    }
+    Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
+}
+
 fn play_lane(lane: Lane, until_ms: u64, rng: &mut SmallRng) -> Vec<Act> {
     let mut acts = Vec::new();
     let mut at = BEGIN_MS + rng.random_range(PAUSE_MS);

@@ -6,7 +6,7 @@ use rand::seq::SliceRandom;
 
 use super::{MOVED, Scenario, Stage, operating, rekeying, upgrading};
 use crate::fault::Fault;
-use crate::plan::{BEGIN_MS, JOINER};
+use crate::plan::{BEGIN_MS, JOINER, SHARDS};
 
 /// Partitions that a fault may name, counted from 1 in the order in which they were made: the coordinator shards, and
 /// those of the ledger.
@@ -94,6 +94,10 @@ pub const REKEYING: Scenario = Scenario { name: "the secret changes", cases: &[1
 
 /// The leaders of queues change, and clients lose their nodes, whatever else happens.
 pub const QUEUES: Scenario = Scenario { name: "queues lose their leaders", cases: &[7, 16, 33], play: queues };
+
+/// The leaders of the coordinator shards change and die, whatever else happens.
+pub const COORDINATORS: Scenario =
+    Scenario { name: "transactions lose their coordinators", cases: &[9, 16, 33], play: coordinators };
 
 /// One clock is fast or slow by less than a minute while leaders change, whatever else happens.
 pub const SKEWING: Scenario = Scenario { name: "a clock is skewed", cases: &[27, 29, 33], play: skew };
@@ -449,5 +453,26 @@ fn queues(stage: &mut Stage<'_>) {
             _ => stage.once(at, Fault::HalfOpen { node }),
         }
         at += stage.rng.random_range(50..1_500);
+    }
+}
+
+/// A schedule cannot know who leads, so a shard is moved to the node that is then killed.
+fn coordinators(stage: &mut Stage<'_>) {
+    let mut at = stage.from_ms + stage.rng.random_range(100..1_500);
+    while at < stage.until_ms {
+        let (node, nth) = (stage.node(), stage.rng.random_range(1..=SHARDS));
+        stage.once(at, Fault::Transfer { group: nth, to: node });
+        at += stage.rng.random_range(300..1_000);
+        match stage.rng.random_range(0..10) {
+            0..2 => stage.once(at, Fault::Panic { node, nth }),
+            2..4 => stage.once(at, Fault::RaftEnds { node, nth }),
+            4..6 => {
+                let down = at;
+                at += stage.rng.random_range(100..1_000);
+                stage.during(down, at, Fault::Kill { node });
+            }
+            _ => {}
+        }
+        at += stage.rng.random_range(300..2_500);
     }
 }

@@ -130,7 +130,11 @@ impl Client {
 
     /// A client with the deadline [`IMPATIENT`].
     pub fn impatient(nodes: u32, turn: u32) -> Self {
-        Self { deadline: IMPATIENT, ..Self::new(nodes, turn) }
+        Self::with_deadline(nodes, turn, IMPATIENT)
+    }
+
+    pub fn with_deadline(nodes: u32, turn: u32, deadline: Duration) -> Self {
+        Self { deadline, ..Self::new(nodes, turn) }
     }
 
     /// A client of all machines with a login of its own.

@@ -17,11 +17,9 @@ use wire::kafka::messages::FindCoordinatorRequest;
 
 use super::client::Client;
 use super::{PAUSE, SharedHistory, admin, now};
-use crate::plan::{GROUPS, JOBS, workload_end};
+use crate::plan::{GROUPS, JOBS, SHARDS, workload_end};
 use coordinator::FIND_VERSION;
 
-/// Coordinator shards of the cluster.
-const SHARDS: u32 = 2;
 /// Session timeout of a member.
 const SESSION: Duration = Duration::from_millis(1_500);
 /// How long a rebalance waits for its members.

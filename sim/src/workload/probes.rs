@@ -88,13 +88,13 @@ async fn publish_with(
     Ok(())
 }
 
-async fn consume(connection: &mut Connection, queue: &str, prefetch_count: u16) -> anyhow::Result<()> {
+pub async fn consume(connection: &mut Connection, queue: &str, prefetch_count: u16) -> anyhow::Result<()> {
     connection.ask(basic::Qos { prefetch_count, ..Default::default() }).await?;
     connection.ask(basic::Consume { queue: short(queue), ..Default::default() }).await.map(drop)
 }
 
 /// The next delivery, if one comes before `until`. Keeps the connection alive meanwhile.
-async fn delivery(connection: &mut Connection, until: Duration) -> anyhow::Result<Option<Box<Message>>> {
+pub async fn delivery(connection: &mut Connection, until: Duration) -> anyhow::Result<Option<Box<Message>>> {
     while now() < until {
         connection.beat().await?;
         if let Some(Event::Message(message)) = connection.event(BEAT.min(until.saturating_sub(now()))).await? {

@@ -1,0 +1,340 @@
+//! One instance of a transactional producer, on the wire. As real clients do, it repeats a request until it succeeds or
+//! is refused for good: after an error on the same connection, and after a timeout on a new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use anyhow::Context;
+use model::transaction::{Outcome, ProducerEpoch};
+use tokio::time::sleep;
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
+use wire::kafka::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
+use wire::kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use wire::kafka::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
+use wire::kafka::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
+    OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, RequestBody, TxnOffsetCommitRequest,
+};
+use wire::kafka::{ErrorCode, Str};
+
+use crate::history::Partition;
+use crate::history::transactions::RecordId;
+use crate::plan::{COPIERS, NODES, ORDERS};
+use crate::workload::client::Client;
+use crate::workload::{SharedHistory, now, produce};
+
+/// `transaction.timeout.ms`.
+pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// `request.timeout.ms`: short enough for a transaction to outlive a lost request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// `retry.backoff.ms`.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+const FIND_VERSION: i16 = 4;
+const INIT_VERSION: i16 = 4;
+const ADD_VERSION: i16 = 3;
+const OFFSET_FETCH_VERSION: i16 = 8;
+/// The types of FindCoordinator's keys.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: -1, epoch: -1 };
+
+/// The values of `transaction.version`. In the second, writes add themselves and each end raises the epoch (KIP-890).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    V1,
+    V2,
+}
+
+impl Protocol {
+    fn produce_version(self) -> i16 {
+        if self == Self::V1 { produce::PRODUCE_VERSION } else { 12 }
+    }
+
+    /// Of EndTxn and TxnOffsetCommit.
+    fn commit_version(self) -> i16 {
+        if self == Self::V1 { 3 } else { 5 }
+    }
+}
+
+/// The node that a request goes to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    Coordinator,
+    GroupCoordinator,
+    Leader(&'static str),
+}
+
+/// An error after which the transaction cannot go on.
+pub struct Refusal {
+    /// Whether an earlier copy of the request may have taken effect.
+    pub is_of_retry: bool,
+}
+
+/// A request that the network holds up, with the connection that its producer has given up.
+pub struct Held<T> {
+    client: Client,
+    node: u32,
+    version: i16,
+    request: T,
+}
+
+impl<T: RequestBody> Held<T> {
+    pub async fn arrive(&mut self) -> anyhow::Result<T::Response> {
+        self.client.call_node(self.node, self.version, &self.request).await
+    }
+
+    /// Makes the held request the second copy on a new connection, whose first has arrived.
+    pub async fn become_retry(&mut self) {
+        self.client = new_client();
+        let _any_answer = self.arrive().await;
+    }
+}
+
+pub struct Session {
+    /// The transactional id.
+    pub id: Str,
+    pub protocol: Protocol,
+    history: SharedHistory,
+    client: Client,
+    nodes: BTreeMap<Target, u32>,
+    producer: ProducerEpoch,
+    /// The next sequence of each topic, in this epoch.
+    sequences: BTreeMap<&'static str, i32>,
+    /// The topics of the open transaction.
+    added: BTreeSet<&'static str>,
+}
+
+impl Session {
+    /// An instance that has yet to call [`Self::init`].
+    pub fn new(id: String, protocol: Protocol, history: SharedHistory) -> Self {
+        Self {
+            id: id.into(),
+            protocol,
+            history,
+            client: new_client(),
+            nodes: BTreeMap::new(),
+            producer: NO_PRODUCER,
+            sequences: BTreeMap::new(),
+            added: BTreeSet::new(),
+        }
+    }
+
+    /// Gets the next epoch (KIP-360), and begins anew if the instance is fenced.
+    pub async fn init(&mut self) {
+        loop {
+            let request = InitProducerIdRequest {
+                transactional_id: Some(self.id.clone()),
+                transaction_timeout_ms: TRANSACTION_TIMEOUT.as_millis() as i32,
+                producer_id: self.producer.id,
+                producer_epoch: self.producer.epoch,
+                ..Default::default()
+            };
+            match self.ask(Target::Coordinator, INIT_VERSION, &request, |response| response.error_code).await {
+                Ok(response) => return self.go_on_as(response.producer_id, response.producer_epoch),
+                Err(_) => self.producer = NO_PRODUCER,
+            }
+        }
+    }
+
+    fn go_on_as(&mut self, id: i64, epoch: i16) {
+        self.producer = ProducerEpoch { id, epoch };
+        self.sequences.clear();
+        self.added.clear();
+    }
+
+    pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Refusal> {
+        let topic = self.add_partition(batch).await?;
+        let request = self.produce_request(topic, batch);
+        let version = self.protocol.produce_version();
+        let response = self.ask(Target::Leader(topic), version, &request, |of| produce::outcome(of).0).await?;
+
+        let (_, base_offset) = produce::outcome(&response);
+        for (id, offset) in batch.iter().zip(base_offset..) {
+            self.history.borrow_mut().groups.transactions.place(*id, offset);
+        }
+        Ok(())
+    }
+
+    /// As [`Self::write`], but the batch has yet to arrive. `None` if no leader is known.
+    pub async fn hold_batch(&mut self, batch: &[RecordId]) -> Result<Option<Held<ProduceRequest>>, Refusal> {
+        let topic = self.add_partition(batch).await?;
+        let request = self.produce_request(topic, batch);
+        let version = self.protocol.produce_version();
+        let node = self.find(Target::Leader(topic)).await.ok();
+        Ok(node.map(|node| Held { client: new_client(), node, version, request }))
+    }
+
+    /// Returns the topic of the batch.
+    async fn add_partition(&mut self, batch: &[RecordId]) -> Result<&'static str, Refusal> {
+        let topic = self.history.borrow().groups.transactions.record(batch[0]).topic;
+        if self.protocol == Protocol::V1 && self.added.insert(topic) {
+            let name = Str::from_static(topic);
+            let request = AddPartitionsToTxnRequest {
+                v3_and_below_transactional_id: self.id.clone(),
+                v3_and_below_producer_id: self.producer.id,
+                v3_and_below_producer_epoch: self.producer.epoch,
+                v3_and_below_topics: vec![AddPartitionsToTxnTopic { name, partitions: vec![0], ..Default::default() }],
+                ..Default::default()
+            };
+            self.ask(Target::Coordinator, ADD_VERSION, &request, |response| {
+                response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            })
+            .await?;
+        }
+        Ok(topic)
+    }
+
+    fn produce_request(&mut self, topic: &'static str, batch: &[RecordId]) -> ProduceRequest {
+        let ProducerEpoch { id, epoch } = self.producer;
+        let sequence = self.sequences.entry(topic).or_default();
+        let mut builder = BatchBuilder::new(Compression::None).producer(id, epoch, *sequence).transactional();
+        *sequence += batch.len() as i32;
+
+        let history = self.history.borrow();
+        let transactions = &history.groups.transactions;
+        for record in batch {
+            let key = transactions.key(*record);
+            builder.push(1, key.as_deref().map(str::as_bytes), Some(transactions.value(*record).as_bytes()));
+        }
+        let request = produce::request(Partition { topic, index: 0 }, builder.build().expect("the batch has a record"));
+        ProduceRequest { transactional_id: Some(self.id.clone()), ..request }
+    }
+
+    /// Adds the copier's offset to the transaction. The copier is no member of its group.
+    pub async fn send_offset(&mut self, committed_offset: i64) -> Result<(), Refusal> {
+        let ProducerEpoch { id: producer_id, epoch: producer_epoch } = self.producer;
+        if self.protocol == Protocol::V1 {
+            let request = AddOffsetsToTxnRequest {
+                transactional_id: self.id.clone(),
+                group_id: Str::from_static(COPIERS),
+                producer_id,
+                producer_epoch,
+                ..Default::default()
+            };
+            self.ask(Target::Coordinator, ADD_VERSION, &request, |response| response.error_code).await?;
+        }
+
+        let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let topic = TxnOffsetCommitRequestTopic { name: Str::from_static(ORDERS), partitions, ..Default::default() };
+        let request = TxnOffsetCommitRequest {
+            transactional_id: self.id.clone(),
+            group_id: Str::from_static(COPIERS),
+            producer_id,
+            producer_epoch,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let version = self.protocol.commit_version();
+        self.ask(Target::GroupCoordinator, version, &request, |of| of.topics[0].partitions[0].error_code).await?;
+        Ok(())
+    }
+
+    /// The copier's offset, once no transaction may still replace it (KIP-447).
+    pub async fn committed_offset(&mut self) -> i64 {
+        let name = Str::from_static(ORDERS);
+        let topics = Some(vec![OffsetFetchRequestTopics { name, partition_indexes: vec![0], ..Default::default() }]);
+        let group = OffsetFetchRequestGroup { group_id: Str::from_static(COPIERS), topics, ..Default::default() };
+        let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
+        loop {
+            if let Ok(response) = self.ask(Target::GroupCoordinator, OFFSET_FETCH_VERSION, &request, fetch_code).await {
+                return response.groups[0].topics[0].partitions[0].committed_offset.max(0);
+            }
+        }
+    }
+
+    pub async fn end(&mut self, outcome: Outcome) -> Result<(), Refusal> {
+        let request = self.end_request(outcome);
+        let version = self.protocol.commit_version();
+        let response = self.ask(Target::Coordinator, version, &request, |response| response.error_code).await?;
+        match self.protocol {
+            Protocol::V1 => self.added.clear(),
+            Protocol::V2 => self.go_on_as(response.producer_id, response.producer_epoch),
+        }
+        Ok(())
+    }
+
+    /// Gives up the instance's connections, with an EndTxn that has yet to arrive. `None` if no coordinator is known.
+    pub async fn hold_end(&mut self, outcome: Outcome) -> Option<Held<EndTxnRequest>> {
+        let node = self.find(Target::Coordinator).await.ok()?;
+        let client = mem::replace(&mut self.client, new_client());
+        Some(Held { client, node, version: self.protocol.commit_version(), request: self.end_request(outcome) })
+    }
+
+    fn end_request(&self, outcome: Outcome) -> EndTxnRequest {
+        EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: self.producer.id,
+            producer_epoch: self.producer.epoch,
+            committed: outcome == Outcome::Commit,
+            ..Default::default()
+        }
+    }
+
+    async fn ask<T: RequestBody>(
+        &mut self,
+        target: Target,
+        version: i16,
+        request: &T,
+        code: impl Fn(&T::Response) -> i16,
+    ) -> Result<T::Response, Refusal> {
+        use ErrorCode::{InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
+        let mut is_of_retry = false;
+        loop {
+            let response = Box::pin(self.call(target, version, request)).await.ok();
+            match (response.as_ref().map(&code).and_then(ErrorCode::from_i16), response) {
+                (Some(ErrorCode::None), Some(response)) => return Ok(response),
+                (Some(InvalidProducerEpoch | InvalidProducerIdMapping | InvalidTxnState | ProducerFenced), _)
+                | (Some(ErrorCode::TransactionAbortable), _) => return Err(Refusal { is_of_retry }),
+                // An instance has one batch in flight, and gets a new epoch once it has given up a batch.
+                (Some(ErrorCode::OutOfOrderSequenceNumber), _) => {
+                    let words = format!("S12 ProducedOnce: a batch of {} is out of order", self.id.as_str());
+                    self.history.borrow_mut().violate(now(), words);
+                    return Err(Refusal { is_of_retry });
+                }
+                (Some(ErrorCode::UnstableOffsetCommit), _) => self.history.borrow_mut().count("offset found unstable"),
+                (Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::ConcurrentTransactions), _) => {}
+                _ => {
+                    self.nodes.remove(&target);
+                    self.client.forget_leaders();
+                }
+            }
+            is_of_retry = true;
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn call<T: RequestBody>(&mut self, target: Target, version: i16, request: &T) -> anyhow::Result<T::Response> {
+        let node = self.find(target).await?;
+        self.client.call_node(node, version, request).await
+    }
+
+    async fn find(&mut self, target: Target) -> anyhow::Result<u32> {
+        if let Some(node) = self.nodes.get(&target) {
+            return Ok(*node);
+        }
+        let (key_type, key) = match target {
+            Target::Coordinator => (TRANSACTION_KEY, self.id.clone()),
+            Target::GroupCoordinator => (GROUP_KEY, Str::from_static(COPIERS)),
+            Target::Leader(topic) => return Ok(self.client.leader(Partition { topic, index: 0 }).await?.node),
+        };
+
+        let request = FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
+        let response = self.client.call_any(FIND_VERSION, &request).await?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0).context("no coordinator")?;
+        let node = u32::try_from(found.node_id)?;
+        self.nodes.insert(target, node);
+        Ok(node)
+    }
+}
+
+pub fn new_client() -> Client {
+    Client::with_deadline(NODES, 0, REQUEST_TIMEOUT)
+}
+
+fn fetch_code(response: &OffsetFetchResponse) -> i16 {
+    let group = &response.groups[0];
+    if group.error_code == 0 { group.topics[0].partitions[0].error_code } else { group.error_code }
+}
