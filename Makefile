@@ -49,7 +49,7 @@ check: bootstrap
 	pyflakes3 docs/move tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
-	  tests/clients/python/matrix.py tests/kinds
+	  tests/clients/python/matrix.py tests/clients/python/late_end.py tests/kinds
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings

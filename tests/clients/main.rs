@@ -3,6 +3,7 @@
 
 mod closed;
 mod closing;
+mod late_end;
 mod messages;
 mod nats;
 mod order;

@@ -78,6 +78,9 @@ func conformance(name string) int {
 		report.check(codec, func() (int, error) { return m.roundtrip(codec, recordsPerCodec()) })
 	}
 	checks := m.checks()
+	if f, hasTransactions := client.(*franz); hasTransactions {
+		checks["transactions"] = func() (int, error) { return m.transactions(f) }
+	}
 	labels := make([]string, 0, len(checks))
 	for label := range checks {
 		labels = append(labels, label)

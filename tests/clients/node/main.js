@@ -9,7 +9,7 @@ const { randomBytes } = require('node:crypto')
 const { isDeepStrictEqual, inspect } = require('node:util')
 const { Kafka, logLevel, ConfigResourceTypes } = require('kafkajs')
 const codecs = require('./codecs.js')
-const { expect, run } = require('./report.js')
+const { expect, run, until } = require('./report.js')
 
 const NAME = `kafkajs ${require('kafkajs/package.json').version}`
 const REPLICATION = Number(process.env.FLOTILLA_RF || 3)
@@ -179,6 +179,35 @@ async function tooLarge() {
   return 2
 }
 
+/** Of a commit, an abort and a commit, only the commits leave records and offsets. Each end takes an offset. */
+async function transactions() {
+  const topic = topicName('transactions')
+  await create(topic, 1)
+  const producer = kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 })
+  await producer.connect()
+  for (const [value, offset] of [['first', '1'], ['aborted', '3'], ['last']]) {
+    const transaction = await producer.transaction()
+    await transaction.send({ topic, messages: [{ value }] })
+    const topics = [{ topic, partitions: [{ partition: 0, offset }] }]
+    if (offset) await transaction.sendOffsets({ consumerGroupId: topic, topics })
+    await (value === 'aborted' ? transaction.abort() : transaction.commit())
+  }
+  await producer.disconnect()
+
+  const read = []
+  const consumer = kafka.consumer({ groupId: `${topic}-reader`, readUncommitted: false, maxWaitTimeInMs: 200 })
+  await consumer.subscribe({ topics: [topic], fromBeginning: true })
+  await consumer.run({ eachMessage: async ({ message }) => read.push(`${message.offset} ${message.value}`) })
+  await until('two records', () => read.length >= 2)
+  await consumer.disconnect()
+  expect('committed records', read, ['0 first', '4 last'])
+
+  const offset = async () => (await admin.fetchOffsets({ groupId: topic, topics: [topic] }))[0].partitions[0].offset
+  await eventually("the group's offset", offset, '1')
+  await admin.deleteTopics({ topics: [topic] })
+  return 3
+}
+
 async function setUp() {
   codecs.install()
   await admin.connect()
@@ -191,4 +220,5 @@ run(NAME, {
   'admin/configs': configs,
   'admin/partitions-records': partitionsAndRecords,
   'error/too-large': tooLarge,
+  transactions,
 }, setUp)

@@ -90,6 +90,35 @@ class Client:
                 left -= len(messages)
         return rows
 
+    def transact(self, topic, transactions):
+        self._run(self._transact(topic, transactions))
+
+    async def _transact(self, topic, transactions):
+        async with AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=topic) as producer:
+            for value, offset, commits in transactions:
+                await producer.begin_transaction()
+                await producer.send_and_wait(topic, value)
+                if offset is not None:
+                    await producer.send_offsets_to_transaction({TopicPartition(topic, 0): offset}, topic)
+                await (producer.commit_transaction() if commits else producer.abort_transaction())
+
+    def read_committed(self, topic, count):
+        return self._run(asyncio.wait_for(self._read_committed(topic, count), 20))
+
+    async def _read_committed(self, topic, count):
+        options = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
+        async with AIOKafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, **options) as consumer:
+            messages = [await consumer.getone() for _ in range(count)]
+        return [(message.offset, message.value) for message in messages]
+
+    def group_offset(self, topic):
+        return self._run(self._group_offset(topic))
+
+    async def _group_offset(self, topic):
+        async with AIOKafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=topic, enable_auto_commit=False) as consumer:
+            consumer.assign([TopicPartition(topic, 0)])
+            return await consumer.committed(TopicPartition(topic, 0))
+
     def end_offsets(self, topic, partitions):
         return self._run(self._offsets(self.consumer.end_offsets, topic, partitions))
 

@@ -1,5 +1,7 @@
 """confluent-kafka (librdkafka) behind the calls that plan.py and matrix.py use."""
 
+from contextlib import closing
+
 import confluent_kafka
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka import OFFSET_END, TopicCollection
@@ -89,6 +91,33 @@ class Client:
                 left -= 1
         self.consumer.unassign()
         return rows
+
+    @staticmethod
+    def _consumer_of(group):
+        return closing(Consumer(COMMON | {"group.id": group, "enable.auto.commit": False}))
+
+    def transact(self, topic, transactions):
+        producer = Producer(COMMON | {"transactional.id": topic})
+        producer.init_transactions(30)
+        with self._consumer_of(topic) as consumer:
+            group = consumer.consumer_group_metadata()
+        for value, offset, commits in transactions:
+            producer.begin_transaction()
+            producer.produce(topic, value)
+            producer.flush(30)
+            if offset is not None:
+                producer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], group, 30)
+            end = producer.commit_transaction if commits else producer.abort_transaction
+            end(30)
+
+    def read_committed(self, topic, count):
+        with self._consumer_of(topic) as consumer:
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            return [(message.offset(), message.value()) for message in consumer.consume(count, timeout=20)]
+
+    def group_offset(self, topic):
+        with self._consumer_of(topic) as consumer:
+            return consumer.committed([TopicPartition(topic, 0)], 20)[0].offset
 
     def _list_offsets(self, topic, partitions, spec):
         wanted = {TopicPartition(topic, p): spec for p in range(partitions)}

@@ -1,9 +1,11 @@
 """kafka-python behind the calls that plan.py and matrix.py use."""
 
 import re
+from contextlib import closing
+from itertools import islice
 
 import kafka
-from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResource, OffsetSpec
 
 from plan import BOOTSTRAP, MAX_MESSAGE_BYTES, REPLICATION, Mismatch, Record
@@ -79,6 +81,27 @@ class Client:
                     rows[tp.partition].append((message.offset, record))
                 left -= len(messages)
         return rows
+
+    def transact(self, topic, transactions):
+        with closing(KafkaProducer(bootstrap_servers=SERVERS, transactional_id=topic)) as producer:
+            producer.init_transactions()
+            for value, offset, commits in transactions:
+                producer.begin_transaction()
+                producer.send(topic, value).get(30)
+                if offset is not None:
+                    offsets = {TopicPartition(topic, 0): OffsetAndMetadata(offset, "", -1)}
+                    producer.send_offsets_to_transaction(offsets, topic)
+                end = producer.commit_transaction if commits else producer.abort_transaction
+                end()
+
+    def read_committed(self, topic, count):
+        options = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", "consumer_timeout_ms": 20_000}
+        with closing(KafkaConsumer(topic, bootstrap_servers=SERVERS, **options)) as consumer:
+            return [(message.offset, message.value) for message in islice(consumer, count)]
+
+    def group_offset(self, topic):
+        with closing(KafkaConsumer(bootstrap_servers=SERVERS, group_id=topic, enable_auto_commit=False)) as consumer:
+            return consumer.committed(TopicPartition(topic, 0))
 
     def _list_offsets(self, topic, partitions, spec):
         wanted = {TopicPartition(topic, p): spec for p in range(partitions)}

@@ -1,4 +1,4 @@
-"""The admin and error checks that every client with the calls for them must pass; knows no client library."""
+"""The checks of admin calls, errors and transactions that every client must pass; knows no client library."""
 
 import time
 
@@ -103,9 +103,22 @@ def too_large(client):
     return 4
 
 
+def transactions(client):
+    """Of a commit, an abort and a commit, only the commits leave records and offsets. Each end takes an offset."""
+    topic = topic_name(client.name, "transactions")
+    create(client, topic, 1, {})
+    # Each transaction has a record, perhaps an offset for the group of the topic's name, and whether it commits.
+    client.transact(topic, [(b"first", 1, True), (b"aborted", 3, False), (b"last", None, True)])
+    expect("committed records", client.read_committed(topic, 2), [(0, b"first"), (4, b"last")])
+    eventually("the group's offset", lambda: client.group_offset(topic), 1)
+    client.delete(topic)
+    return 3
+
+
 CHECKS = {
     "admin/describe": describe,
     "admin/configs": configs,
     "admin/partitions-records": partitions_and_records,
     "error/too-large": too_large,
+    "transactions": transactions,
 }

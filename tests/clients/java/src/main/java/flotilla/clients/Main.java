@@ -20,6 +20,7 @@ public final class Main {
       report.check(new AdminChecks(admin, roundTrip).all());
       report.check(new ConfigChecks(admin, roundTrip).all());
       report.check(new ErrorChecks(roundTrip).all());
+      report.check("transactions", () -> Transactions.run(admin, roundTrip));
     }
     report.finish();
   }
