@@ -53,8 +53,10 @@ class Cluster:
     needs_waitaof: bool = False
     # What Kafka's producer test has written for the consumer test, by the number of partitions.
     backlogs: dict[int, Backlog] = field(default_factory=dict)
-    # The streams that `nats bench` has filled for its consumers.
+    # The streams and topics that have been filled once for several loads of consumers.
     filled: set[str] = field(default_factory=set)
+    # TV1 or TV2, once a load has chosen it.
+    transaction_protocol: str = ""
 
     def run(self, command: list[str], seconds: int) -> list[Line]:
         environment = {"FLOTILLA_ADMIN": self.admin} if self.admin else {}
@@ -159,19 +161,23 @@ def topic(cluster: Cluster, *arguments: str) -> None:
     cluster.run([programs.FLOTILLA, "topic", *arguments, f"--bootstrap={joined(cluster.urls)}"], 0)
 
 
+def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
+    topic(cluster, "create", name, f"--partitions={partitions}", "--replication=3")
+
+
 def kafka_tool(cluster: Cluster, seconds: int, tool: str, arguments: str) -> list[Line]:
     command = programs.java(programs.kafka_jars(), f"org.apache.kafka.tools.{tool}", KAFKA_LOGGING)
     return cluster.run([*command, "--bootstrap-server", joined(cluster.urls), *arguments.split()], 30 * seconds)
 
 
-def producer_test(cluster: Cluster, seconds: int, partitions: int) -> Report:
+def producer_test(cluster: Cluster, seconds: int, partitions: int, options: str = "") -> Report:
     """Kafka's ProducerPerformance, on a new topic. The first third of the records warms its JVM."""
     name, records = f"tools-{time.time_ns()}", RECORDS_FOR_A_SECOND * seconds
     warm_up = records // 3
-    topic(cluster, "create", name, f"--partitions={partitions}", "--replication=3")
+    create_topic(cluster, name, partitions)
     lines = kafka_tool(cluster, seconds, "ProducerPerformance",
                        f"--topic {name} --num-records {records} --warmup-records {warm_up} --throughput -1 "
-                       f"--record-size {MESSAGE_BYTES} --reporting-interval 100 --command-property acks=all")
+                       f"--record-size {MESSAGE_BYTES} --reporting-interval 100 --command-property acks=all {options}")
     cluster.backlogs[partitions] = Backlog(name, records)
 
     summary = matching(lines, r"steady state records sent.* 99th")[0]

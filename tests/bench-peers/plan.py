@@ -7,6 +7,7 @@ from functools import partial
 import clients
 import nats_bench
 import programs
+import transactions
 from clients import Cluster, Report
 from nats_bench import SMALL_BYTES
 from systems import Flotilla, Kafka, Nats, Rabbit, System, Valkey
@@ -21,8 +22,8 @@ class Table:
     systems: list[System]
     warm_up: list[Load]
     loads: dict[str, Load]
-    # The loads that need one protocol, in a table whose systems speak several.
-    protocols: dict[str, str] = field(default_factory=dict)
+    # The name of a system that does not run a load, by the name of the load.
+    left_out: dict[str, str] = field(default_factory=dict)
     # What each load did in a run of some seconds, for the note under the table.
     extent: Callable[[int], str] = "ran for {} s".format
 
@@ -107,6 +108,21 @@ TOOL_LOADS = {
     "consumer, 100 partitions": partial(clients.consumer_test, partitions=100),
 }
 
+BULK_LOADS = {
+    "producer, a commit every 100 ms": partial(transactions.producer_test, options="--transaction-duration-ms 100"),
+    "producer, idempotent": partial(transactions.producer_test, options=""),
+    "drain, a tenth aborted, read_committed": partial(transactions.drain, isolation="read_committed"),
+    "drain, a tenth aborted, read_uncommitted": partial(transactions.drain, isolation="read_uncommitted"),
+}
+
+COMMIT_LOADS = {
+    f"commits, {protocol}, {to}, {by}":
+        partial(transactions.commits, protocol=protocol, partitions=partitions, producers=producers)
+    for protocol in transactions.LEVELS
+    for partitions, to in [(1, "1 partition"), (6, "6 partitions")]
+    for producers, by in [(1, "1 producer"), (32, "32 producers")]
+}
+
 STREAM_LOADS = {
     "XADD, pipelines of 100": partial(clients.stream, command="xadd", batch=100),
     "XADD, pipelines of 1,000": partial(clients.stream, command="xadd", batch=1000),
@@ -148,11 +164,19 @@ TABLES = {
         warm_up=[TOOL_LOADS["consumer, 6 partitions"]],
         loads=TOOL_LOADS,
         extent=lambda seconds: f"passed {clients.RECORDS_FOR_A_SECOND * seconds:,} records"),
+    "transactions": Table(
+        systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
+        warm_up=[COMMIT_LOADS[f"commits, {protocol}, 6 partitions, 32 producers"] for protocol in ("TV1", "TV2")],
+        loads=BULK_LOADS | COMMIT_LOADS,
+        # With a flush for each batch, writing their records would take longer than all the other loads.
+        left_out=dict.fromkeys(BULK_LOADS, KAFKA_FLUSHING.name),
+        extent=lambda seconds: f"ran for {seconds} s, or as a producer wrote "
+                               f"{clients.RECORDS_FOR_A_SECOND * seconds:,} records,"),
     "queues": Table(
         systems=[Flotilla("amqp"), Nats(), Rabbit()],
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],
         loads=QUEUE_LOADS | {BY_LAPIN: partial(clients.lapin, window=192)},
-        protocols={BY_LAPIN: "amqp"}),
+        left_out={BY_LAPIN: Nats.name}),
     "work": Table(
         systems=[Flotilla("amqp"), Rabbit()],
         warm_up=[WORK_LOADS["6 queues, window 192"]],

@@ -85,12 +85,18 @@ def perf_test_jars() -> Path:
     return jars
 
 
-def java(jars: Path, main_class: str, options: list[str]) -> list[str]:
+@functools.cache
+def transaction_classes() -> Path:
+    output("javac", "-proc:none", "-cp", f"{kafka_jars()}/*", "-d", BUILT / "java", *(HERE / "java").glob("*.java"))
+    return BUILT / "java"
+
+
+def java(jars: Path, main_class: str, options: list[str], *classes: Path) -> list[str]:
     """The command of a Java client. The locale fixes how the client prints numbers."""
     if not shutil.which("java"):
         raise Missing("java is not installed")
     return ["java", "-Xmx1g", "-Duser.language=en", "-Duser.country=US", "-Dfile.encoding=UTF-8", *options,
-            "-cp", f"{jars}/*", main_class]
+            "-cp", os.pathsep.join([*map(str, classes), f"{jars}/*"]), main_class]
 
 
 def version_in_name(folder: Path, name: str) -> str:

@@ -1,0 +1,35 @@
+// The loads of Kafka's transactions, on Kafka's Java client: `Main BOOTSTRAP VERB ARGUMENT...`.
+// A measured load prints `begin`, `end` and a JSON report. The first failure of any thread ends the program.
+
+public final class Main {
+  private Main() {}
+
+  public static void main(String[] words) throws Exception {
+    Thread.setDefaultUncaughtExceptionHandler((thread, failure) -> {
+      System.out.println(failure);
+      Runtime.getRuntime().halt(1);
+    });
+
+    Servers servers = new Servers(words[0]);
+    switch (words[1]) {
+      case "version" -> servers.setTransactionVersion(Short.parseShort(words[2]));
+      case "count" -> Backlog.count(servers, words[2], number(words[3]));
+      case "fill" -> Backlog.fill(servers, words[2]);
+      case "drain" -> Backlog.drain(servers, words[2], words[3], number(words[4]));
+      case "commits" -> new Commits(servers, words[2], number(words[3]), number(words[4])).run(number(words[5]));
+      default -> throw new IllegalArgumentException("there is no verb " + words[1]);
+    }
+    // Closing the clients would only cost time.
+    System.exit(0);
+  }
+
+  private static int number(String word) {
+    return Integer.parseInt(word);
+  }
+
+  static void expect(String what, long found, long expected) {
+    if (found != expected) {
+      throw new AssertionError(what + " is " + found + ", and should be " + expected);
+    }
+  }
+}
