@@ -26,6 +26,8 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a question waits for the leader of an empty log to learn its end, and how often it looks.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const NEW_LEADER_INTERVAL: Duration = Duration::from_millis(5);
+/// The aborted batches that a look for the next record passes. Each report of a lag or an age repeats that look.
+const ABORTED_BYTES_MAX: usize = 4 << 20;
 
 impl Log {
     /// Finds the offset at a position.
@@ -121,14 +123,20 @@ impl Log {
         Ok(found)
     }
 
-    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted.
+    /// The timestamp of the first record from `offset` on that is neither a marker nor aborted. After
+    /// `ABORTED_BYTES_MAX` of aborted batches, the last of those stands in for it.
     ///
     /// # Errors
     /// The log cannot be read.
     pub(crate) async fn timestamp_at(&self, local: &LocalPartition, offset: i64) -> Result<Option<i64>, Error> {
         let (bounds, mut found) = (bounds(local)?, None);
+        let mut aborted_bytes = 0;
         let look = |batch: LiveBatch| {
-            if batch.kind != BatchKind::Aborted {
+            let is_aborted = batch.kind == BatchKind::Aborted;
+            if is_aborted {
+                aborted_bytes += batch.bytes.len();
+            }
+            if !is_aborted || aborted_bytes >= ABORTED_BYTES_MAX {
                 found = first_in(&batch, i64::MIN, offset);
             }
             if found.is_none() { Step::Next } else { Step::StopAfter }
