@@ -55,20 +55,16 @@ fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
     mark.next_offset < last_stable || last_stable == machine.next_offset()
 }
 
-/// For a log that remembers `aborted_min` aborted transactions or more: the pass that drops their records, and so lets
-/// the log forget them. It is due whatever it frees.
-pub fn crowded<'a>(
-    aborted_min: usize,
-    machine: &PartitionMachine,
-    marks: impl DoubleEndedIterator<Item = &'a Mark>,
-) -> Option<Work> {
+/// The pass that lets a log forget `aborted_min` aborted transactions or more, whatever else it frees. It ends at a
+/// marker and not at a checkpoint: in a large log all may follow the newest one, and refused writers cause no next.
+pub fn crowded(aborted_min: usize, machine: &PartitionMachine) -> Option<Work> {
     if machine.aborted_count() < aborted_min {
         return None;
     }
-    let begin = machine.log_start().max(machine.clean().end);
-    let mark = marks.rev().find(|mark| mark.next_offset > begin && is_stable(machine, mark))?;
-    let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(Some(mark)));
-    Some(Work { end: mark.next_offset, clean_bytes, dirty_bytes, overdue: true })
+    let end = machine.stable_abort_markers().next_back()?;
+    let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(None));
+    let is_enough = machine.stable_abort_markers().count() >= aborted_min;
+    is_enough.then_some(Work { end, clean_bytes, dirty_bytes, overdue: true })
 }
 
 /// For a log that retention would delete up to `expired` if no cursor needed messages there: returns the checkpoint up
@@ -151,12 +147,10 @@ impl Rules {
 mod tests {
     use super::*;
     use crate::apply::At;
-    use crate::command::{Flags, Payload};
-    use crate::cursor::MessageMeta;
-    use crate::partition::{AbortedTransaction, Out, Relocation, Write};
-    use crate::record::{BatchFacts, CONTROL_BIT, TRANSACTIONAL_BIT, sample_batch, sample_facts};
+    use crate::command::Payload;
+    use crate::partition::{AbortedTransaction, Out, Write};
+    use crate::record::{sample_batch, sample_facts};
     use crate::testing::open_from;
-    use crate::transaction::{Begin, End, Outcome, Step};
 
     const RULES: Rules = Rules { dirty_ratio_min: 0.5, lag_ms_min: 0, lag_ms_max: i64::MAX, tombstone_ms: 0 };
 
@@ -218,43 +212,17 @@ mod tests {
     }
 
     #[test]
-    fn many_aborted_transactions_force_a_pass_over_the_stable_log() {
-        let (machine, marks) = log();
-        let aborted = Write::Aborted(AbortedTransaction { producer_id: 2, first_offset: 0, marker_offset: 1 });
-        let machine = PartitionMachine::restore(machine.rows().into_iter().chain([aborted]));
-        let forced = |aborted_min, machine: &PartitionMachine| {
-            crowded(aborted_min, machine, marks.iter()).map(|work| (work.end, work.overdue))
-        };
-        assert_eq!(forced(2, &machine), None);
-        assert_eq!(forced(1, &machine), Some((9, true)));
-        assert_eq!(forced(1, &open_from(7, &machine)), Some((6, true)));
-        assert_eq!(forced(1, &open_from(2, &machine)), None);
-    }
+    fn many_aborted_transactions_force_a_pass_up_to_the_last_stable_marker() {
+        let aborted = [1, 4, 8].map(|marker_offset| {
+            Write::Aborted(AbortedTransaction { producer_id: 2, first_offset: marker_offset - 1, marker_offset })
+        });
+        let mut machine = PartitionMachine::restore(log().0.rows().into_iter().chain(aborted));
+        let end = |aborted_min, machine: &PartitionMachine| crowded(aborted_min, machine).map(|work| work.end);
+        assert_eq!([3, 4].map(|aborted_min| end(aborted_min, &machine)), [Some(8), None]);
+        assert_eq!([2, 3].map(|aborted_min| end(aborted_min, &open_from(5, &machine))), [Some(4), None]);
 
-    #[test]
-    fn a_checkpoint_with_an_open_transaction_needs_no_moved_marker() {
-        let entry = |attributes, step| {
-            let facts =
-                BatchFacts { attributes, producer_id: 1, producer_epoch: 0, base_sequence: 0, ..sample_facts(1, 0) };
-            let meta = MessageMeta { transaction: Some(step), ..MessageMeta::default() };
-            Payload::append_queue(0, Flags::KAFKA, vec![sample_batch(&facts, 0)], &[meta])
-        };
-        let apply = |machine: &mut PartitionMachine, payload: Payload| {
-            machine.apply(At { index: machine.applied().0 + 1, term: 1, leader_ts: 0 }, &payload, &mut Out::default());
-            (machine.last_stable_offset(), machine.aborted_count())
-        };
-        let mut leader = PartitionMachine::new();
-        apply(&mut leader, entry(TRANSACTIONAL_BIT, Step::Begin(Begin { number: 1, shard: 0, digest: 0 })));
-        let mut replica = PartitionMachine::from_checkpoint(leader.checkpoint(0, &mut Out::default()), 4).unwrap();
-
-        let abort = Step::End(End { number: 1, outcome: Outcome::Abort, next_epoch: 0 });
-        let later = [
-            entry(TRANSACTIONAL_BIT | CONTROL_BIT, abort),
-            Payload::append(0, vec![sample_batch(&sample_facts(1, 0), 0)]),
-            Relocation { after: 0, from: 0, to: 2, batches: Vec::new() }.payload(0),
-        ];
-        assert_eq!(replica.last_stable_offset(), 0);
-        assert_eq!(later.map(|payload| apply(&mut replica, payload)), [(2, 1), (3, 1), (3, 0)]);
+        machine.apply(At { index: 11, term: 1, leader_ts: 0 }, &Payload::log_start(0, 1), &mut Out::default());
+        assert_eq!((machine.aborted_count(), end(3, &machine)), (3, None), "a deleted one needs no pass");
     }
 
     #[test]

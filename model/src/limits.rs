@@ -147,11 +147,9 @@ pub const PRODUCER_EXPIRE_PER_APPLY_MAX: usize = 64;
 pub const OPEN_TRANSACTIONS_MAX: usize = PRODUCERS_PER_PARTITION_MAX / 2;
 /// Bytes of a producer's transaction in a checkpoint, at most.
 pub const TRANSACTION_ROW_BYTES: usize = 72;
-/// Aborted transactions of one partition, about 100 bytes each, from which its leader begins no transaction.
-/// Replicas differ in their number, so apply never reads this limit.
+/// Aborted transactions of one partition, about 100 bytes each, from which its leader begins no transaction. From half
+/// as many on, a relocation drops their records. Replicas differ in their number, so apply never reads this limit.
 pub const ABORTED_TRANSACTIONS_MAX: usize = 250_000;
-/// Aborted transactions from which a relocation drops their records, in any topic.
-pub const ABORTED_TRANSACTIONS_RELOCATED: usize = ABORTED_TRANSACTIONS_MAX / 2;
 
 /// Bytes of the per-message state of a log's queue, stream and named cursors together: ten for each time. Beyond it no
 /// state is added, but messages can still be acknowledged. A checkpoint holds it all, at most 1.5 times as large.

@@ -3,7 +3,7 @@
 
 use model::NodeId;
 use model::compaction::{self, Work};
-use model::limits::{ABORTED_TRANSACTIONS_RELOCATED, SPARSE_BYTES};
+use model::limits::SPARSE_BYTES;
 use model::partition::{History, Mark};
 use model::retention::{Rules, Segment};
 
@@ -78,15 +78,6 @@ impl Group {
     pub fn compactable(&self, rules: &compaction::Rules, now_ms: i64) -> Option<Work> {
         self.published()
             .with_checkpoints(|machine, checkpoints| rules.work(now_ms, machine, checkpoints.marks()))
-            .flatten()
-    }
-
-    /// The part of a partition's log that must be moved because it holds too many aborted transactions, if any.
-    pub fn crowded(&self) -> Option<Work> {
-        self.published()
-            .with_checkpoints(|machine, checkpoints| {
-                compaction::crowded(ABORTED_TRANSACTIONS_RELOCATED, machine, checkpoints.marks())
-            })
             .flatten()
     }
 

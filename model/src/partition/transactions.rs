@@ -154,6 +154,13 @@ impl PartitionMachine {
         self.transactions.aborted.len()
     }
 
+    /// The marker offsets of the aborted transactions that a relocation could free, ascending.
+    pub(crate) fn stable_abort_markers(&self) -> impl DoubleEndedIterator<Item = i64> + '_ {
+        let first = self.first_in_place();
+        let stable = self.transactions.aborted.range(..self.last_stable_offset());
+        stable.map(|(offset, _)| *offset).filter(move |offset| *offset > first)
+    }
+
     /// Judges a batch that is no marker by its producer's sequences and transaction.
     pub(super) fn judge_producer(&self, facts: &BatchFacts, step: Option<Step>) -> Result<SequenceCheck, AppendError> {
         let begin = match step {

@@ -23,6 +23,8 @@ type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
 /// How long the sender of a marker waits for its commit.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Lower in this crate's tests, so that they reach it.
+pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
 impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
@@ -165,7 +167,7 @@ fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), 
     let first = batches.first().and_then(|batch| BatchFacts::read(batch).ok());
     let is_refused = local.raft().partition(|machine| {
         let is_open = first.is_some_and(|facts| machine.open_transaction(facts.producer_id).is_some());
-        !is_open && machine.aborted_count() >= ABORTED_TRANSACTIONS_MAX
+        !is_open && machine.aborted_count() >= ABORTED_MAX
     });
     if is_refused == Some(true) { Err(TransactionRefusal::TooMany.into()) } else { Ok(()) }
 }

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::GroupId;
-use model::compaction::{Rules, Work};
+use model::compaction::{self, Rules, Work};
 use model::controller::{Image, Topic};
 use tokio::time::sleep;
 
 use self::pass::{Outcome, Pass};
 use self::selection::Task;
 use super::Log;
+use super::append::ABORTED_MAX;
 use crate::router::LocalPartition;
 
 /// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
@@ -73,7 +74,9 @@ impl Log {
         if !raft.knows_end() || !local.role().leads || raft.partition(|machine| machine.stream().is_loading())? {
             return None;
         }
-        let (task, work) = match (self.compaction_of(&local), raft.crowded()) {
+        let crowded = raft.partition(|machine| compaction::crowded(ABORTED_MAX / 2, machine))?;
+        let (task, work) = match (self.compaction_of(&local), crowded) {
+            (Some(rules), Some(crowded)) if rules.lag_ms_min == 0 => (Task::Newest(rules), crowded),
             (Some(rules), crowded) => match raft.compactable(&rules, now_ms) {
                 Some(work) => (Task::Newest(rules), Work { overdue: work.overdue || crowded.is_some(), ..work }),
                 // `min.compaction.lag.ms` protects only committed records.

@@ -1,4 +1,6 @@
 //! Transactions through the entries of their room, on one real node in paused time.
+mod limit_tests;
+
 use model::assign::Spot;
 use model::controller::{Command as Control, CreateTopics, DeleteTopics, NewTopic, TopicRef};
 use model::coordinator::transaction::{PendingCommit, TransactionCode, TransactionCommand};
