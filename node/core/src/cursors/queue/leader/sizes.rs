@@ -1,6 +1,7 @@
 //! The sizes of the bodies in a queue with a limit in bytes. The leader reads them from the log, in order. Bounded: 16
 //! bytes for each unsettled message, twice over between two clean-ups. Invariant: a message that is not measured yet
 //! counts as empty, so a sum is never too high.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -27,7 +28,7 @@ struct Measured {
 pub(super) struct Sizes {
     /// Offsets, each with the bytes of its body and of all before it.
     sums: Vec<(i64, u64)>,
-    /// The unsettled messages below this offset are measured.
+    /// Each unsettled offset below this one is in `sums`.
     upto: i64,
     /// The end of the log when measuring began.
     backlog_end: i64,
@@ -92,9 +93,26 @@ impl Sizes {
         self.add(bodies);
     }
 
+    fn count_below(&self, offset: i64) -> usize {
+        self.sums.partition_point(|(known, _)| *known < offset)
+    }
+
     fn below(&self, offset: i64) -> u64 {
-        let earlier = &self.sums[..self.sums.partition_point(|(known, _)| *known < offset)];
-        earlier.last().map_or(0, |(_, sum)| *sum)
+        self.sums[..self.count_below(offset)].last().map_or(0, |(_, sum)| *sum)
+    }
+
+    /// The bytes of the unsettled messages of `from..to`. The marker of each transaction ends a run of them, so a
+    /// stretch in which no measured message is settled is summed at once.
+    fn unsettled(&self, cursor: &AckSet, from: i64, to: i64) -> u64 {
+        if to - from <= TURN_MAX as i64 {
+            return cursor.pinned(from, to).map(|(from, to)| self.below(to) - self.below(from)).sum();
+        }
+        if cursor.needed_in(from, to) == (self.count_below(to) - self.count_below(from)) as u64 {
+            return self.below(to) - self.below(from);
+        }
+
+        let middle = from.midpoint(to);
+        self.unsettled(cursor, from, middle) + self.unsettled(cursor, middle, to)
     }
 
     /// The bytes of one body.
@@ -104,8 +122,8 @@ impl Sizes {
 
     /// The bytes of the messages below `end` that are ready and not taken.
     pub(super) fn ready(&self, cursor: &AckSet, dispatch: &Dispatch, end: i64, now_ms: i64) -> u64 {
-        let untaken = cursor.pinned(0, self.upto.min(end)).flat_map(|(from, to)| dispatch.untaken(from, to));
-        let unsettled: u64 = untaken.map(|(from, to)| self.below(to) - self.below(from)).sum();
+        let untaken = dispatch.untaken(cursor.state().floor, self.upto.min(end));
+        let unsettled: u64 = untaken.map(|(from, to)| self.unsettled(cursor, from, to)).sum();
 
         let withheld = cursor.withheld(now_ms).filter(|offset| *offset < end && !dispatch.is_taken(*offset));
         unsettled - withheld.map(|offset| self.of(offset)).sum::<u64>()
@@ -121,12 +139,14 @@ async fn read(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> Measu
 
     let mut batches: Vec<_> = found.batches.values().collect();
     batches.dedup_by_key(|(base_offset, _)| *base_offset);
-    let mut bodies = Vec::new();
+    let upto = found.upto.min(offsets[offsets.len() - 1] + 1);
+    let measured = offsets.iter().take_while(|offset| **offset < upto);
+    let mut bodies: BTreeMap<i64, u64> = measured.map(|offset| (*offset, 0)).collect();
     for (_, batch) in batches {
         bodies.extend(body_sizes(batch).into_iter().filter(|(offset, _)| found.batches.contains_key(offset)));
         tokio::task::coop::consume_budget().await;
     }
-    Measured { bodies, upto: found.upto.min(offsets[offsets.len() - 1] + 1) }
+    Measured { bodies: bodies.into_iter().collect(), upto }
 }
 
 #[cfg(test)]
