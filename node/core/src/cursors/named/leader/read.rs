@@ -6,11 +6,19 @@ use model::subject;
 use super::index::Matches;
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange};
+use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark};
 use crate::peer::streams::CallError;
 
 /// The records of one search. Each may lie far from the others, and cost a read of its own.
 const FOUND_MAX: usize = 1_024;
+
+impl Handle {
+    /// A start behind an open transaction is located at the last stable offset. If that transaction ends during the
+    /// read, the span must not reach the records before the start that was asked for.
+    fn end_as_seen(&self, end: i64, seen: ReadWatermark) -> Result<i64> {
+        self.machine(|machine| if machine.has_transactions() { end.min(seen.next) } else { end })
+    }
+}
 
 impl Cursors {
     pub(super) async fn read_here(&self, handle: &Handle, span: ReadRange) -> Result<Page> {
@@ -20,7 +28,7 @@ impl Cursors {
         // Whatever is appended from here on wakes the reader.
         let seen = handle.machine(seen)?;
         let from = self.locate(handle, span.from).await?;
-        let to = self.locate(handle, span.to).await?.max(from);
+        let to = handle.end_as_seen(self.locate(handle, span.to).await?, seen)?.max(from);
 
         let count = span.count.min(PAGE_MAX);
         let (entries, rest) = match span.backwards {
@@ -51,7 +59,7 @@ impl Cursors {
         let seen = handle.machine(seen)?;
         // The end is open, or a key whose record is just being replaced would seem to have none.
         let end = if span.to == RangeBound::END { i64::MAX } else { self.locate(handle, span.to).await? };
-        let within = self.locate(handle, span.from).await?..end;
+        let within = self.locate(handle, span.from).await?..handle.end_as_seen(end, seen)?;
         let count = span.count.clamp(1, FOUND_MAX);
         let Matches { mut offsets, mut rest } =
             self.matching(handle, &[pattern.to_owned()], within, count, span.backwards).await?;
