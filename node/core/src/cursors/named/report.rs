@@ -271,7 +271,9 @@ impl Cursors {
             let ready = set.priorities().into_iter().filter_map(|priority| set.next_ready(priority, 0, now_ms));
             ready.min().map(|(offset, _)| (offset, set.exception(offset).not_before))
         })?;
-        let Some((offset, due_ms)) = oldest else { return Some(0.0) };
+        // The messages behind an open transaction count as delayed.
+        let last_stable = local.raft().partition(PartitionMachine::last_stable_offset)?;
+        let Some((offset, due_ms)) = oldest.filter(|(offset, _)| *offset < last_stable) else { return Some(0.0) };
         let age_ms = self.age_ms(local, offset, reading).await?;
         Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
     }
