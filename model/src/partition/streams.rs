@@ -7,11 +7,22 @@ use crate::command::Payload;
 use crate::cursor::ackset;
 use crate::limits;
 use crate::named::Named;
-use crate::stream::{self, Batch, Change, Command, DeadlineCommand, Identity, Row, Scene, StreamRefusal, StreamState};
+use crate::stream::{
+    self, Batch, Change, Command, DeadlineCommand, Delivered, Identity, NamedCursorView, Reader, Row, Scene,
+    StreamRefusal, StreamState,
+};
 
 impl PartitionMachine {
     pub fn stream(&self) -> &StreamState {
         &self.stream
+    }
+
+    /// A reader's position stays at its last message. The deleted offsets behind it may be markers and aborted records,
+    /// so only those after the last marker count as lost.
+    pub fn reader_view(&self, reader: &Reader, delivered: Delivered) -> NamedCursorView {
+        let mut view = self.stream.reader_view(reader, delivered, self.stable_extent());
+        view.progress.lost = view.progress.lost.min((self.state.log_start - self.markers_end()).max(0) as u64);
+        view
     }
 
     pub(super) fn run_stream(&mut self, at: At, payload: &Payload, batch: Batch, out: &mut Out) -> Reply {

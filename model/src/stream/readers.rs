@@ -40,7 +40,7 @@ impl StreamState {
     }
 
     /// The reader as a cursor at this position. Its count of unread messages ignores its filter.
-    pub fn reader_view(&self, reader: &Reader, delivered: Delivered, extent: Extent) -> NamedCursorView {
+    pub(crate) fn reader_view(&self, reader: &Reader, delivered: Delivered, extent: Extent) -> NamedCursorView {
         let from = delivered.next.clamp(extent.start, extent.next);
         // A position stays at the last match, so with a filter the trimmed records behind it may all be others'.
         let wants_all = reader.leases().is_none_or(|leases| leases.subjects.is_empty());

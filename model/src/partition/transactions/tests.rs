@@ -15,6 +15,7 @@ use crate::record::BatchKind::{self, Aborted, Data, Marker, Open};
 use crate::record::{
     BatchFacts, CONTROL_BIT, NO_HORIZON, TRANSACTIONAL_BIT, sample_batch, sample_facts, thinned_batch,
 };
+use crate::stream::{Delivered, Reader};
 use crate::transaction::Outcome::{self, Abort, Commit};
 use crate::transaction::{Begin, End, Step, digest};
 
@@ -105,6 +106,17 @@ fn compact(log: &mut Log, to: i64) -> Reply {
 fn new_replica(log: &Log, checkpoint: &Checkpoint) -> Option<Log> {
     let is_covered = log.machine.is_covered_by(&Mark::of(checkpoint.state()?, 0));
     is_covered.then(|| Log { machine: successor(log, checkpoint.clone()), ..log.clone() })
+}
+
+#[test]
+fn a_reader_loses_no_marker() {
+    let mut log = log();
+    send(&mut log, &[batch(7, 0, 0).beginning(1), marker(7, 1, Commit, 0), plain()]);
+    for (log_start, lost) in [(2, 0), (3, 1)] {
+        log.apply(Payload::log_start(log.now, log_start));
+        let view = log.machine.reader_view(&Reader::default(), Delivered { sequence: 1, next: 1 });
+        assert_eq!(view.progress.lost, lost);
+    }
 }
 
 #[test]

@@ -351,7 +351,7 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
         let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine)).collect();
 
         let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
-        views.extend(readers.map(|(reader, committed)| stream.reader_view(reader, committed, machine.stable_extent())));
+        views.extend(readers.map(|(reader, committed)| machine.reader_view(reader, committed)));
         views.sort_by(|one, other| one.name.cmp(&other.name));
         views
     })

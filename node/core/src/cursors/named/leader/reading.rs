@@ -313,7 +313,7 @@ impl Cursors {
         let (sent, active_ms, is_pulled) = live.ok_or(CallError::Retry)?;
         let view = handle.machine(|machine| {
             let (reader, _) = machine.stream().reader_at(which)?;
-            Some(machine.stream().reader_view(reader, sent, machine.stable_extent()))
+            Some(machine.reader_view(reader, sent))
         })?;
         let mut view = view.ok_or(CallError::Retry)?;
         view.leases.active_ms = active_ms;
