@@ -163,6 +163,13 @@ fn cursor_with_leases() -> NamedCursorView {
 }
 
 #[test]
+fn usage_with_transactions() {
+    let usage =
+        Usage { view: STREAM, version: 0, bytes: 0, keys: None, first_ms: None, last_ms: None, has_transactions: true };
+    check("18/usage-with-transactions", |golden| pin(golden, "Usage", &Report(usage)));
+}
+
+#[test]
 fn outcomes() {
     check("17/stream-outcomes", |golden| {
         let page = || Packed { records: vec![(AT, 1)], rest: 301..400, left: 98, seen: SEEN, parsed: Vec::new() };
