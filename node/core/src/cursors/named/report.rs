@@ -271,7 +271,9 @@ impl Cursors {
             let ready = set.priorities().into_iter().filter_map(|priority| set.next_ready(priority, 0, now_ms));
             ready.min().map(|(offset, _)| (offset, set.exception(offset).not_before))
         })?;
-        let Some((offset, due_ms)) = oldest else { return Some(0.0) };
+        // The messages behind an open transaction count as delayed.
+        let last_stable = local.raft().partition(PartitionMachine::last_stable_offset)?;
+        let Some((offset, due_ms)) = oldest.filter(|(offset, _)| *offset < last_stable) else { return Some(0.0) };
         let age_ms = self.age_ms(local, offset, reading).await?;
         Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
     }
@@ -349,7 +351,7 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
         let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine)).collect();
 
         let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
-        views.extend(readers.map(|(reader, committed)| stream.reader_view(reader, committed, machine.stable_extent())));
+        views.extend(readers.map(|(reader, committed)| machine.reader_view(reader, committed)));
         views.sort_by(|one, other| one.name.cmp(&other.name));
         views
     })
