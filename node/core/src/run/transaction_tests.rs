@@ -91,8 +91,8 @@ impl Client {
     fn send(&self, id: &str, index: i32, sequence: i32) -> BoxFuture<'static, Result<i64, TransactionError>> {
         let mut produce =
             self.rooms.groups.transactional_produce(Permit::node(TransactionalId(id)), self.is_v2).unwrap();
-        let appending = produce.try_append(self.batch(index, sequence)).unwrap();
-        Box::pin(async move { appending.await.map(|appended| appended.base_offset) })
+        let appending = produce.try_append(self.batch(index, sequence));
+        Box::pin(async move { appending?.await.map(|appended| appended.base_offset) })
     }
 
     async fn add(&self, index: i32) -> Result<(), TransactionError> {
@@ -150,6 +150,22 @@ async fn batches_keep_their_order_and_the_next_transaction_follows_the_markers_w
     settle().await;
     assert_eq!(client.state().await, "CompleteCommit");
     assert_eq!(client.rooms.metrics().traffic.transactions.committed.get(), 2);
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_batch_of_a_new_producer_overtakes_one_that_is_to_be_sent_again() {
+    let node = serving(SimDisk::new(1)).await;
+    let client = Client::new(&node, false).await;
+    let again = Err(TransactionError::Unverified);
+    // The first refusal is final. The batch behind it is to be sent again.
+    let [_, second] = [0, 1].map(|sequence| client.send(ID, 0, sequence));
+    assert_eq!(second.await, again);
+
+    client.add(0).await.unwrap();
+    assert_eq!(client.send(ID, 0, 2).await, again);
+    let sent = [1, 2].map(|sequence| client.send(ID, 0, sequence));
+    assert_eq!(futures::future::join_all(sent).await, [Ok(0), Ok(1)]);
     node.stop().await;
 }
 

@@ -2,6 +2,7 @@
 //! for the coordinator's word, with only its producer's later batches for that partition behind it.
 //! Invariants: those batches reach the log in the order of the calls; each list of them has one task that empties it.
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
@@ -11,7 +12,7 @@ use model::record::BatchFacts;
 use model::transaction::{Begin, ProducerEpoch, digest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{TransactionError, spot};
 use crate::access::{Permit, TransactionalId, Write};
@@ -27,18 +28,50 @@ use crate::router::budget::Admission;
 const BUDGET_PART: usize = 4;
 /// What a waiting batch costs beyond its bytes.
 const WAITING_BYTES: usize = 512;
+/// How long a refused batch keeps its place. By then its client has read the refusal, or has given up the request.
+const GAP_TIMEOUT: Duration = Duration::from_secs(60);
+const GAPS_MAX: usize = 10_000;
 
 type Appending = BoxFuture<'static, Result<AppendResult, TransactionError>>;
 
-/// The batches that wait for a coordinator, oldest first.
 pub(in crate::groups) struct Unverified {
-    waiting: Mutex<BTreeMap<(PartitionRef, Writer), Vec<Waiting>>>,
+    lists: Mutex<Lists>,
     budget: AppendBudget,
 }
 
 impl Unverified {
     pub(in crate::groups) fn new(append_bytes: usize) -> Self {
-        Self { waiting: Mutex::default(), budget: AppendBudget::new(append_bytes / BUDGET_PART) }
+        Self { lists: Mutex::default(), budget: AppendBudget::new(append_bytes / BUDGET_PART) }
+    }
+}
+
+#[derive(Default)]
+struct Lists {
+    /// The batches that wait for a coordinator, oldest first.
+    waiting: BTreeMap<(PartitionRef, Writer), Vec<Waiting>>,
+    gaps: BTreeMap<(PartitionRef, Writer), Gap>,
+}
+
+/// A batch that its client has to send again. A partition takes any sequence from a producer that it does not know.
+/// If a later batch came first, librdkafka would count this one as written, and commit the transaction without it.
+struct Gap {
+    sequence: i32,
+    until: Instant,
+}
+
+impl Lists {
+    fn note_gap(&mut self, key: (PartitionRef, Writer), sequence: i32) {
+        let now = Instant::now();
+        if self.gaps.len() >= GAPS_MAX {
+            self.gaps.retain(|_, gap| now < gap.until);
+        }
+        if self.gaps.len() < GAPS_MAX && !self.is_behind_gap(key, sequence) {
+            self.gaps.insert(key, Gap { sequence, until: now + GAP_TIMEOUT });
+        }
+    }
+
+    fn is_behind_gap(&self, key: (PartitionRef, Writer), sequence: i32) -> bool {
+        self.gaps.get(&key).is_some_and(|gap| gap.sequence < sequence && Instant::now() < gap.until)
     }
 }
 
@@ -51,6 +84,7 @@ struct Writer {
 
 struct Waiting {
     request: AppendRequest,
+    sequence: i32,
     reply_to: oneshot::Sender<Result<Appending, TransactionError>>,
     _admission: Admission,
 }
@@ -93,6 +127,11 @@ impl Groups {
         (open.producer == writer.producer && open.begin.digest == writer.digest).then_some(open.begin)
     }
 
+    fn knows_producer(&self, partition: PartitionRef, id: i64) -> bool {
+        let Ok(local) = self.0.log.led(partition, None) else { return false };
+        local.raft().partition(|log| log.producers().get(id).is_some()) == Some(true)
+    }
+
     fn append_in_transaction(&self, request: AppendRequest, begin: Begin) -> Result<Appending, TransactionError> {
         let appending = self.0.log.try_append(AppendRequest { begin: Some(begin), ..request })?;
         Ok(Box::pin(appending.map(|appended| match appended {
@@ -107,15 +146,21 @@ impl Groups {
     /// Appends or refuses the batches that wait. None overtakes a batch that its client has to send again.
     fn release_batches(&self, partition: PartitionRef, writer: Writer, mut verdict: Result<Begin, TransactionError>) {
         // The lock is held to the end, or a new batch could reach the log before these.
-        let mut lists = self.0.unverified.waiting.lock();
-        for Waiting { request, reply_to, .. } in lists.remove(&(partition, writer)).unwrap_or_default() {
+        let mut lists = self.0.unverified.lists.lock();
+        let key = (partition, writer);
+        for Waiting { request, sequence, reply_to, .. } in lists.waiting.remove(&key).unwrap_or_default() {
             let appending = verdict.clone().and_then(|begin| self.append_in_transaction(request, begin));
             match &appending {
                 // The later batches may have come after the coordinator's refusal, and belong to a new transaction.
                 Err(TransactionError::Refused(TransactionCode::InvalidTxnState)) => {
                     verdict = Err(TransactionError::Unverified);
                 }
-                Err(error) => verdict = Err(error.clone()),
+                // A final refusal leaves no gap: the client gives up the transaction.
+                Err(TransactionError::Refused(code)) if *code != TransactionCode::ConcurrentTransactions => {}
+                Err(error) => {
+                    lists.note_gap(key, sequence);
+                    verdict = Err(error.clone());
+                }
                 Ok(_) => {}
             }
             let _gone = reply_to.send(appending);
@@ -144,21 +189,27 @@ impl TransactionalProduce {
         let writer = Writer { producer, digest: self.digest };
         let partition = request.partition;
         let open = groups.open_for(partition, writer);
-        let mut lists = groups.0.unverified.waiting.lock();
-        if let Some(begin) = open.filter(|_| !lists.contains_key(&(partition, writer))) {
+        let key = (partition, writer);
+        let mut lists = groups.0.unverified.lists.lock();
+        if let Some(begin) = open.filter(|_| !lists.waiting.contains_key(&key)) {
             drop(lists);
             return groups.append_in_transaction(request, begin);
+        }
+        let sequence = facts.base_sequence;
+        if lists.is_behind_gap(key, sequence) && !groups.knows_producer(partition, producer.id) {
+            return Err(TransactionError::Unverified);
         }
 
         let bytes = WAITING_BYTES + request.batches.iter().map(Bytes::len).sum::<usize>();
         let admission = groups.0.unverified.budget.admit(bytes).ok_or(Error::Busy)?;
-        let list = lists.entry((partition, writer)).or_default();
+        lists.gaps.remove(&key);
+        let list = lists.waiting.entry(key).or_default();
         if list.is_empty() {
             self.unverified.push(partition);
         }
         let (reply_to, released) = oneshot::channel();
         let patience = request.timeout;
-        list.push(Waiting { request, reply_to, _admission: admission });
+        list.push(Waiting { request, sequence, reply_to, _admission: admission });
 
         let appending = async move { released.await.unwrap_or(Err(TransactionError::Unverified))?.await };
         Ok(timeout(patience, appending).map(|in_time| in_time.unwrap_or(Err(Error::Timeout.into()))).boxed())
