@@ -100,15 +100,6 @@ impl CoordinatorMachine {
         self.transaction(id).ok_or(TransactionCode::InvalidProducerIdMapping)?.verify(producer, wanted)
     }
 
-    /// The transaction that a participant's open row belongs to, with its id, unless it is complete or unknown. Then no
-    /// marker will come for the row. Looks through all ids.
-    pub fn unfinished_transaction(&self, producer_id: i64, number: u64) -> Option<(&String, &Transaction)> {
-        self.transactions().find(|(_, known)| {
-            let writer = known.marker().map_or(known.producer, |marker| marker.producer);
-            known.state.is_unfinished() && known.number == number && writer.id == producer_id
-        })
-    }
-
     /// Whether `ExpireIds` would change anything: asked before it is proposed.
     pub fn has_expired_ids(&self, now_ms: i64, expiration_ms: i64) -> bool {
         self.transactions().any(|(_, known)| known.is_expired(now_ms, expiration_ms))

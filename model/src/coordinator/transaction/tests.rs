@@ -216,10 +216,8 @@ fn verification_passes_only_while_the_participant_is_in_an_open_transaction() {
 
     shard.end(pair(1, 0), Abort, TV1).unwrap();
     assert_eq!(verify(&shard, group()), Err(ConcurrentTransactions));
-    assert!(shard.machine.unfinished_transaction(1, 2).is_some());
     shard.complete();
     assert_eq!(verify(&shard, group()), Err(InvalidTxnState));
-    assert!(shard.machine.unfinished_transaction(1, 2).is_none());
 }
 
 #[test]
@@ -318,7 +316,6 @@ fn a_client_whose_epochs_run_out_gets_one_new_producer_id_however_often_it_asks(
     assert_eq!(shard.change(TransactionChange::End(ending(last, Committed, TV2))), Err(ConcurrentTransactions));
     assert_eq!(shard.end(last, Committed, TV2), Ok(pair(4, 0)));
     assert_eq!(shard.known().marker(), Some(marker(last, 2, Committed, i16::MAX)));
-    assert!(shard.machine.unfinished_transaction(1, 2).is_some());
     shard.complete();
     assert_eq!(shard.end(last, Committed, TV2), Ok(pair(4, 0)));
     assert_eq!(shard.add(last, group()), Err(InvalidProducerIdMapping));
