@@ -52,7 +52,7 @@ check: bootstrap
 	  tests/clients/python/transaction_queues.py \
 	  tests/clients/python/transaction_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
-	  tests/clients/python/matrix.py tests/kinds
+	  tests/clients/python/matrix.py tests/clients/python/late_end.py tests/kinds
 	tests/manual/vet
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
