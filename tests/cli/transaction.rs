@@ -36,7 +36,7 @@ fn metrics(sh: &Shell) -> String {
 
 #[test]
 fn the_tools_read_around_transactions_and_abort_one() {
-    let sh = Shell::start(3);
+    let mut sh = Shell::start(3);
     sh.out("flotilla topic create orders -p 1; flotilla queue declare jobs");
     sh.says("flotilla transaction ls -o json", "[]");
 
@@ -61,7 +61,22 @@ fn the_tools_read_around_transactions_and_abort_one() {
     sh.awaits("flotilla transaction ls -o json", "[]");
     assert_eq!(sh.out("flotilla topic consume orders -e"), "sold\nplain\n");
     assert!(!metrics(&sh).contains("flotilla_open_transactions{"));
+
+    a_leader_without_a_majority_reports_nothing(&mut sh);
     sh.cluster.stop();
+}
+
+fn a_leader_without_a_majority_reports_nothing(sh: &mut Shell) {
+    let curl = "curl -si --noproxy '*' $FLOTILLA_ADMIN";
+    sh.out("flotilla topic create spread -p 3 -r 1");
+    transact(&sh.cluster.bootstrap(), &["till-3 open jobs=work"]);
+    sh.awaits("flotilla leader transfer jobs 0 --to 1", "node 1 leads");
+    sh.awaits(&format!("{curl}/metrics"), "flotilla_open_transactions{");
+
+    sh.cluster.kill(2);
+    sh.cluster.kill(3);
+    sh.awaits(&format!("{curl}/metrics | grep -cF 'flotilla_open_transactions{{'"), "0");
+    sh.awaits(&format!("{curl}/v1/topics/spread/transactions"), "transactions may be missing: no leader answers");
 }
 
 fn lag_from(sh: &Shell, offset: i64) -> i64 {
