@@ -296,6 +296,22 @@ async fn a_late_end_on_an_abandoned_connection_spares_the_next_transaction() {
 }
 
 #[tokio::test]
+async fn late_offsets_on_an_abandoned_connection_spare_those_of_the_next_transaction() {
+    let nodes = ready().await;
+    let mut producer = Producer::start(&nodes, "tx", TV1).await;
+    let late = producer.offset(1);
+    let mut abandoned = std::mem::replace(&mut producer.client, nodes[0].client().await);
+    producer.commit_offset(1).await;
+    assert_eq!(producer.commit().await, OK);
+    producer.commit_offset(2).await;
+
+    let refused = abandoned.call(TV1, &late).await.topics[0].partitions[0].error_code;
+    assert_eq!(error(refused), ErrorCode::CoordinatorLoadInProgress);
+    assert_eq!(producer.commit().await, OK);
+    assert_eq!(stable_offset(&nodes[0]).await, 2);
+}
+
+#[tokio::test]
 async fn what_arrives_after_the_marker_opens_no_transaction() {
     let nodes = ready().await;
     for (version, refusal) in [(TV1, ErrorCode::InvalidTxnState), (TV2, ErrorCode::InvalidProducerEpoch)] {

@@ -104,6 +104,13 @@ impl CoordinatorMachine {
         self.sections.pending.open.values()
     }
 
+    /// Whether the producer has an open transaction here, or may begin the next one.
+    pub fn expects_offsets_of(&self, producer: ProducerEpoch) -> bool {
+        let PendingOffsets { open, ended, .. } = &self.sections.pending;
+        open.get(&producer.id).is_some_and(|open| open.producer == producer)
+            || ended.get(&producer.id).is_some_and(|ended| ended.next_epoch == producer.epoch)
+    }
+
     pub(super) fn commit_pending(&mut self, at: At, pending: PendingCommit) -> Result<(), TransactionCode> {
         let PendingCommit { producer, begin, commit } = pending;
         self.sections.pending.check(producer, begin.number)?;

@@ -215,6 +215,9 @@ impl Coordinator {
                 self.queue.push_back((command, After::Run(who, reply_to)));
             }
             GroupRequest::Transaction(request, reply_to) => self.take_transaction(request, reply_to),
+            GroupRequest::CommitOffsets { pending, connection, reply_to } => {
+                self.take_offsets(pending, connection, reply_to)
+            }
         }
     }
 
@@ -406,7 +409,9 @@ impl GroupRequest {
             GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
             GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             GroupRequest::Beat(_, reply_to) => After::Beat(Who::default(), reply_to, 0).deny(why),
-            GroupRequest::Run(_, reply_to) => After::Run(None, reply_to).deny(why),
+            GroupRequest::Run(_, reply_to) | GroupRequest::CommitOffsets { reply_to, .. } => {
+                After::Run(None, reply_to).deny(why)
+            }
             GroupRequest::Transaction(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
         }
     }

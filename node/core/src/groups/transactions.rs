@@ -15,12 +15,11 @@ use model::assign::Spot;
 use model::config::TRANSACTION_TIMEOUT_MAX;
 use model::controller::STORAGE_VERSION;
 use model::coordinator::transaction::{
-    self, Changed, EndTransaction, Participants, PendingCommit, TransactionChange, TransactionCode, TransactionCommand,
+    self, Changed, EndTransaction, Participants, PendingCommit, TransactionChange, TransactionCode,
 };
-use model::coordinator::{Command, Commit, Group, Reply};
+use model::coordinator::{Commit, Group, Reply};
 use model::level::Level;
 use model::limits::GROUP_ID_BYTES_MAX;
-use model::named::Named;
 use model::transaction::{Outcome, ProducerEpoch};
 
 use super::{CoordinatorError, Groups, read_confirmed};
@@ -164,16 +163,17 @@ impl Groups {
         call: ProducerCall<'_>,
         commit: Permit<Read, Commit>,
     ) -> Result<(), TransactionError> {
-        let ProducerCall { id, producer, is_v2, .. } = call;
+        let ProducerCall { id, producer, connection, is_v2 } = call;
         let group = commit.who.group.clone();
         self.check_id(id.0)?;
-        self.coordinated(&group)?;
+        let local = self.coordinated(&group)?;
+        let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
 
         let participants = only_group(&group)?;
         let begin = self.verify(Verification { id: id.0.to_owned(), producer, participants, adds: is_v2 }).await?;
         let pending = PendingCommit { producer, begin, commit: commit.into_inner() };
-        let command = Command::Transaction(Named(TransactionCommand::CommitOffsets(pending)));
-        match self.group_command(&group, Permit::node(command)).await? {
+        let connection = Some(connection).filter(|_| !is_v2);
+        match handle.request(|reply_to| GroupRequest::CommitOffsets { pending, connection, reply_to }).await? {
             // The verification was out of date. The coordinator judges the client's next try.
             Reply::Pending(Err(TransactionCode::InvalidTxnState)) => Err(TransactionError::Unverified),
             Reply::Pending(result) => Ok(result?),

@@ -2,7 +2,7 @@
 //! Bounded by `REQUESTS_MAX`; the listener's budget bounds the bytes.
 //! Reads bypass the queue and use the replicated machine directly.
 use model::assign::Assignor;
-use model::coordinator::transaction::{Changed, TransactionChange, TransactionCode};
+use model::coordinator::transaction::{Changed, PendingCommit, TransactionChange, TransactionCode};
 use model::coordinator::{Beat, Beaten, Code, Command, GrowthRefusal, Join, Reply, Share, Sync, Who};
 use model::level::LevelTooLow;
 use model::limits::GROUP_ID_BYTES_MAX;
@@ -132,6 +132,8 @@ pub enum GroupRequest {
     Run(Command, ReplySender<Reply>),
     /// Answered when it is committed. It first waits a moment for the markers of the id's last transaction.
     Transaction(TransactionRequest, ReplySender<Changed>),
+    /// TxnOffsetCommit. `connection` is set in the older protocol, where the request may be a late one.
+    CommitOffsets { pending: PendingCommit, connection: Option<u64>, reply_to: ReplySender<Reply> },
 }
 
 /// Sends requests to a shard's actor; cheap to clone.

@@ -15,16 +15,16 @@ pub(super) struct ProducerConnections {
 }
 
 impl ProducerConnections {
-    /// Notes a request that runs.
-    pub(super) fn note_run(&mut self, connection: u64) {
-        *self = Self { last_used: Some(connection), challenged: Vec::new() };
+    /// After a request has run on `connection`.
+    pub(super) fn using(connection: u64) -> Self {
+        Self { last_used: Some(connection), challenged: Vec::new() }
     }
 
-    /// Whether an end, or with `None` an addition, runs now. The end tells a repeat from another request that was on
+    /// Whether an end, or with `None` any other request, runs now. The end tells a repeat from another request that was on
     /// its way over the same abandoned connection.
     pub(super) fn admit(&mut self, connection: u64, end: Option<Outcome>) -> bool {
         if self.last_used == Some(connection) || self.challenged.contains(&(connection, end)) {
-            self.note_run(connection);
+            *self = Self::using(connection);
             return true;
         }
 

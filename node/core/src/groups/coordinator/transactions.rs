@@ -7,12 +7,12 @@ use std::time::Duration;
 use model::assign::Spot;
 use model::config::{LATE_END_GUARD, TRANSACTIONAL_ID_EXPIRATION};
 use model::coordinator::transaction::{
-    Changed, Marker, Participants, Transaction, TransactionChange, TransactionCode, TransactionCommand,
+    Changed, Marker, Participants, PendingCommit, Transaction, TransactionChange, TransactionCode, TransactionCommand,
 };
-use model::coordinator::{Command, CoordinatorMachine};
+use model::coordinator::{Command, CoordinatorMachine, Reply};
 use model::named::Named;
 use model::planted::{self, Bug};
-use model::transaction::Outcome;
+use model::transaction::{Outcome, ProducerEpoch};
 use tokio::time::Instant;
 
 use super::late_requests::ProducerConnections;
@@ -44,6 +44,8 @@ pub(super) struct Admitted {
 #[derive(Default)]
 pub(super) struct Transactions {
     connections: BTreeMap<String, ProducerConnections>,
+    /// Of the producers that commit offsets to this shard's groups.
+    offset_connections: BTreeMap<ProducerEpoch, ProducerConnections>,
     timers: BTreeMap<String, Timer>,
     ending: BTreeMap<String, Ending>,
     /// The numbers of the transactions whose markers are all applied, and whose completion is not.
@@ -123,9 +125,32 @@ impl Coordinator {
         }
 
         let is_trusted = self.transactions.connections.entry(request.id.clone()).or_default().admit(connection, end);
-        !is_trusted
-            && !planted::is(Bug::LateEndRuns)
+        !is_trusted && self.guards_against_late()
+    }
+
+    fn guards_against_late(&self) -> bool {
+        !planted::is(Bug::LateEndRuns)
             && self.context.image.borrow().broker_value(LATE_END_GUARD, Some(self.context.node)) != "false"
+    }
+
+    /// Late offsets would replace those of the next transaction. No InitProducerId tells the group's shard which
+    /// connection a producer uses, so its first one is trusted.
+    pub(super) fn take_offsets(
+        &mut self,
+        pending: PendingCommit,
+        connection: Option<u64>,
+        reply_to: ReplySender<Reply>,
+    ) {
+        if let Some(connection) = connection {
+            let known = self.transactions.offset_connections.entry(pending.producer);
+            let is_trusted = known.or_insert_with(|| ProducerConnections::using(connection)).admit(connection, None);
+            if !is_trusted && self.guards_against_late() {
+                return drop(reply_to.send(Err(CoordinatorError::Loading)));
+            }
+        }
+
+        let who = pending.commit.who.clone();
+        self.queue_transaction(TransactionCommand::CommitOffsets(pending), After::Run(Some(who), reply_to));
     }
 
     fn hold_or_queue(&mut self, admitted: Admitted, now: Instant) {
@@ -167,7 +192,7 @@ impl Coordinator {
         let TransactionRequest { id, change, connection } = &admitted.request;
         self.transaction_changed(id, now);
         if let (TransactionChange::Init(_), Ok(_), Some(connection)) = (change, changed, connection) {
-            self.transactions.connections.entry(id.clone()).or_default().note_run(*connection);
+            self.transactions.connections.insert(id.clone(), ProducerConnections::using(*connection));
         }
 
         if changed == Err(TransactionCode::ConcurrentTransactions) && now < admitted.held_until {
@@ -308,9 +333,10 @@ impl Coordinator {
     pub(super) fn expire_ids(&mut self) {
         let expiration_ms = self.number(TRANSACTIONAL_ID_EXPIRATION);
         let now_ms = self.context.clock.wall_ms();
-        let connections = &mut self.transactions.connections;
+        let Transactions { connections, offset_connections, .. } = &mut self.transactions;
         let has_expired = self.local.raft().coordinator(|machine| {
             connections.retain(|id, _| machine.transaction(id).is_some());
+            offset_connections.retain(|producer, _| machine.expects_offsets_of(*producer));
             machine.has_expired_ids(now_ms, expiration_ms)
         });
         if has_expired == Some(true) && expiration_ms > 0 {
