@@ -7,7 +7,7 @@ use crate::Promises;
 use crate::observed::admin;
 
 /// Schemas refer to each other; deeper fields are those of a schema that another route shows.
-const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: usize = 10;
 
 /// Every route: its parameters, the fields of its request (and which may be left out), those of its answer.
 pub fn all(cluster: &Cluster) -> Promises {
