@@ -15,7 +15,7 @@ use wire::kafka::messages::{self, MetadataRequest, RequestBody, SaslAuthenticate
 use wire::kafka::{ErrorCode, Str, frame};
 
 use crate::history::Partition;
-use crate::plan::{JOBS, KAFKA_PORT, MACHINES, Password, TABLE, TOPICS, host};
+use crate::plan::{JOBS, KAFKA_PORT, MACHINES, Password, TABLE, TOPICS, TRANSACTION_TOPICS, host};
 
 /// Between the requests of one pipeline, so that a node's role can change in between.
 const REQUEST_GAP: Duration = Duration::from_millis(15);
@@ -248,7 +248,9 @@ impl Client {
     async fn learn_leaders(&mut self, wanted: &'static str) -> anyhow::Result<()> {
         let named = |name: &str| MetadataRequestTopic::default().with_name(Some(name.to_owned().into()));
         let mut known: Vec<&'static str> = TOPICS.into_iter().chain([TABLE, JOBS]).map(|topic| topic.name).collect();
-        if !known.contains(&wanted) {
+        if TRANSACTION_TOPICS.contains(&wanted) {
+            known.extend(TRANSACTION_TOPICS);
+        } else if !known.contains(&wanted) {
             known.push(wanted);
         }
         let topics = known.iter().copied().map(named).collect();
