@@ -20,8 +20,8 @@ impl ProducerConnections {
         Self { last_used: Some(connection), challenged: Vec::new() }
     }
 
-    /// Whether an end, or with `None` any other request, runs now. The end tells a repeat from another request that was on
-    /// its way over the same abandoned connection.
+    /// Whether an end, or with `None` any other request, runs now. The end tells a repeat from another request that was
+    /// on its way over the same abandoned connection.
     pub(super) fn admit(&mut self, connection: u64, end: Option<Outcome>) -> bool {
         if self.last_used == Some(connection) || self.challenged.contains(&(connection, end)) {
             *self = Self::using(connection);
