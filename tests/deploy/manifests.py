@@ -129,9 +129,11 @@ def kubernetes_fits() -> None:
 def alerts_fit() -> None:
     metrics = get(os.environ["FLOTILLA_ADMIN"] + "/metrics")
     exported = set(re.findall(r'^flotilla_findings{.*kind="(\w+)"', metrics, re.M))
-    named = set("|".join(re.findall(r'findings{kind=~?"(.*?)"', (DEPLOY / "alerts.yml").read_text())).split("|"))
-    # ReplicasDiffer reads the metric that also names the group and the nodes.
-    assert named ^ exported == {"replicas_differ"}, f"a finding lacks its alert, or an alert its finding: {named ^ exported}"
+    alerts = (DEPLOY / "alerts.yml").read_text()
+    named = set("|".join(re.findall(r'findings{kind=~?"(.*?)"', alerts)).split("|"))
+    # ReplicasDiffer and LongTransaction read a metric of their own, which names the group or the transaction.
+    named |= set(re.findall(r"flotilla_(replicas_differ|long_transaction)", alerts))
+    assert named == exported, f"a finding lacks its alert, or an alert its finding: {named ^ exported}"
 
 
 def rendered(*flags: str, values: dict | None = None) -> dict[str, dict]:
