@@ -7,8 +7,6 @@ A transaction's end is answered before its marker is applied, so what follows fr
 import asyncio
 import json
 import os
-import socket
-import struct
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
@@ -18,7 +16,6 @@ import confluent_kafka
 import nats
 from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from kafka.record.default_records import DefaultRecordBatchBuilder
 from nats.js.api import AckPolicy
 
 import pika_client
@@ -206,44 +203,27 @@ async def nats_consumers() -> int:
     return len(pulls)
 
 
-def produce_unannounced(topic: str) -> tuple[int, bytes]:
-    """Sends a transactional batch without AddPartitionsToTxn, and gives the code and the whole response."""
-
-    def text(value: str) -> bytes:
-        return struct.pack(">h", len(value)) + value.encode()
-
-    builder = DefaultRecordBatchBuilder(2, 0, True, producer_id=7, producer_epoch=0, base_sequence=0, batch_size=1_000)
-    builder.append(0, None, None, b"job", [])
-    batch = bytes(builder.build())
-    request = struct.pack(">hhi", 0, 8, 1) + text("test") + text("writer") + struct.pack(">hii", -1, 10_000, 1)
-    request += text(topic) + struct.pack(">iii", 1, 0, len(batch)) + batch
-
-    metadata = ADMIN.list_topics(topic, PATIENCE_S)
-    leader = metadata.brokers[metadata.topics[topic].partitions[0].leader]
-    with socket.create_connection((leader.host, leader.port), PATIENCE_S) as connection:
-        connection.sendall(struct.pack(">i", len(request)) + request)
-        with connection.makefile("rb") as received:
-            response = received.read(int.from_bytes(received.read(4), "big"))
-    [code] = struct.unpack_from(">h", response, 8 + len(text(topic)) + 8)
-    return code, response
-
-
 def own_stream() -> int:
     key = unique("own")
     REDIS.xadd(key, {"value": "confirmed"})
-    eventually("Produce", lambda: produce_unannounced(key)[0], INVALID_RECORD)
-    expect("the remedy", b"write to a plain topic" in produce_unannounced(key)[1], True)
-
     writer = Writer(key)
+    refusals = []
+    writer.producer.begin_transaction()
+    writer.producer.produce(key, "refused", on_delivery=lambda error, _: refusals.append(error and error.code()))
     try:
-        writer.begin("refused")
         writer.commit()
     except KafkaException as refusal:
         expect("the transaction can be aborted", refusal.args[0].txn_requires_abort(), True)
     else:
         raise Mismatch("a Redis stream has taken a transaction")
     writer.abort()
-    expect("XLEN", REDIS.xlen(key), 1)
+    expect("the refusal", refusals, [INVALID_RECORD])
+
+    writer.topic, _ = new_topic()
+    writer.begin("after the marker to the stream")
+    writer.commit()
+    REDIS.xadd(key, {"value": "confirmed too"})
+    expect("XLEN", REDIS.xlen(key), 2)
     return 2
 
 

@@ -41,15 +41,11 @@ pub(crate) async fn answer(call: Call, request: AddPartitionsToTxnRequest) -> Ad
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() }
 }
 
+/// A stream that takes no transactions is added too. Produce refuses it in words, and the client can then abort.
 fn find(call: &Call, name: &Str, index: i32) -> Found {
     let image = call.rooms().image();
     let topic = topic(call, Write, &image, name, Uuid::ZERO)?;
     if topic.is_internal() {
-        return Err(ErrorCode::InvalidTopic);
-    }
-    if let Err(refusal) = image.check_transactional(&topic) {
-        // The response has no field for the words.
-        tracing::debug!(peer = %call.client.peer, %refusal, "a partition is not added to a transaction");
         return Err(ErrorCode::InvalidTopic);
     }
     partition(&topic, index)
