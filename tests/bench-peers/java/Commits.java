@@ -83,6 +83,8 @@ final class Commits {
       for (int partition = 0; partition < partitions; partition++) {
         producer.send(new ProducerRecord<>(topic, partition, null, value));
       }
+      // Without this, the client's EndTxn can overtake its first batch (docs/transactions.md#faults-of-clients).
+      producer.flush();
       producer.commitTransaction();
 
       commits.incrementAndGet();
