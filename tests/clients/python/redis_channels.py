@@ -53,7 +53,7 @@ class Raw:
 
 def confirmations(protocol: int) -> int:
     client, other = Raw(0, protocol), connect(1)
-    a, b = unique("a"), unique("b")
+    a, b, c = unique("a"), unique("b"), unique("c")
     client.pushes("UNSUBSCRIBE", ["unsubscribe", None, 0])
     client.pushes(f"SUBSCRIBE {a} {b} {a}", ["subscribe", a, 1], ["subscribe", b, 2], ["subscribe", a, 2])
     client.pushes(f"PSUBSCRIBE {a}*", ["psubscribe", f"{a}*", 3])
@@ -78,8 +78,10 @@ def confirmations(protocol: int) -> int:
 
     expect("RESET", [client.ask("RESET"), client.ask("PING")], ["RESET", "PONG"])
     eventually("after RESET", lambda: other.publish(a, "6") + other.spublish(a, "6"), 0)
-    expect("QUIT", [client.ask(f"SUBSCRIBE {a}")[1], client.ask("QUIT")], ["subscribe", "OK"])
-    eventually("after QUIT", lambda: other.publish(a, "7"), 0)
+
+    # The last message to `a` may still be on its way to this node.
+    expect("QUIT", [client.ask(f"SUBSCRIBE {c}")[1], client.ask("QUIT")], ["subscribe", "OK"])
+    eventually("after QUIT", lambda: other.publish(c, "7"), 0)
     return 20
 
 
