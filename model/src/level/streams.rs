@@ -7,8 +7,8 @@ use super::Level::{self, V4, V5};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
-    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, RetentionPolicy, Rules,
-    StreamLimits, Terms, Unsent, When,
+    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, Replacement, RetentionPolicy,
+    Rules, ShareRules, StreamLimits, Terms, Unsent, When,
 };
 
 impl Batch {
@@ -50,6 +50,8 @@ impl Change {
             Self::GiveBack(Named(Unsent { token: _, from: _ })) => V5,
             Self::TakeRanges(_) | Self::AcceptIds(_) | Self::AcceptOffsets(_) => V5,
             Self::Pause(_) => V5,
+            Self::Acknowledge(_) | Self::Dismiss(_) | Self::Recall => V5,
+            Self::Replace(Named(Replacement { start: _, rules })) => rules.level().max(V5),
         }
     }
 }
@@ -72,11 +74,15 @@ impl LeaseVerdict {
 
 impl Rules {
     fn level(&self) -> Level {
-        let Self { delivery_limit: _, dead_letter_topic: _, ordered_by, pins: _, leases } = self;
+        let Self { delivery_limit: _, dead_letter_topic: _, ordered_by, pins: _, leases, share } = self;
         let of_order = match ordered_by {
             None | Some(OrderedBy::Key | OrderedBy::RoutingKey | OrderedBy::Header(_)) => V4,
         };
-        leases.as_deref().map_or(V4, Leases::level).max(of_order)
+        let of_share = match share.as_deref() {
+            None => V4,
+            Some(ShareRules { group_index: _, reads_uncommitted: _, can_renew: _, letters_have_value: _ }) => V5,
+        };
+        leases.as_deref().map_or(V4, Leases::level).max(of_order).max(of_share)
     }
 }
 

@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRefusal, Position, ReaderCommand, Receipt, Rules,
-    StreamLimits,
+    Acknowledge, ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRefusal, Position, ReaderCommand, Receipt,
+    Replacement, Rules, StreamLimits,
 };
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
@@ -114,6 +114,14 @@ pub enum Change {
     AcceptOffsets(Ranges),
     /// Sets [`super::Leases::paused_until_ms`].
     Pause(Option<i64>),
+    /// This and the next three are for the cursor of a share group.
+    Acknowledge(Acknowledge),
+    /// Releases the messages of a consumer, which counts as a failed delivery.
+    Dismiss(String),
+    /// Releases the messages of all consumers, and takes their last delivery back.
+    Recall,
+    /// Leaves nothing pending. Another group gets a new cursor, of another generation.
+    Replace(Named<Replacement>),
 }
 
 /// Hands unread and due messages to a consumer, which owns them until they are acknowledged.
@@ -288,4 +296,6 @@ pub enum StreamRefusal {
     Invalid(#[from] ackset::AckSetRefusal),
     #[error(transparent)]
     Conflict(ConsumerConflict),
+    #[error("the consumer does not hold one of these messages: its lease may have ended")]
+    NotHeld,
 }

@@ -123,8 +123,13 @@ impl Cursor {
                 self.has_room(limits::CURSOR_BYTES_SPARE, around)?;
                 self.settle(Verdict::Accept, ranges, around)?
             }
+            Change::GiveBack(Named(unsent)) if self.share().is_some() => self.recall_unsent(unsent),
             Change::GiveBack(Named(unsent)) => self.give_back(unsent),
             Change::Pause(until_ms) => self.pause(until_ms),
+            Change::Acknowledge(acknowledge) => self.acknowledge(&acknowledge, around)?,
+            Change::Dismiss(consumer) => self.dismiss(&consumer, around)?,
+            Change::Recall => self.recall()?,
+            Change::Replace(Named(replacement)) => self.replace(replacement, around)?,
             Change::Revive(count) => self.revive(count, around),
             Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
             Change::Letters(_) => return Err(ackset::AckSetRefusal::NotDead.into()),
@@ -167,7 +172,10 @@ impl Cursor {
         Ok(())
     }
 
-    fn configure(&mut self, mut rules: Rules, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn configure(&mut self, mut rules: Rules, around: Around<'_>) -> Result<u64, StreamRefusal> {
+        if rules.group_index() != self.rules().group_index() {
+            return Err(StreamRefusal::Exists);
+        }
         if let Some(leases) = &mut rules.leases {
             leases.paused_until_ms = self.leases().and_then(|known| known.paused_until_ms);
         }
@@ -181,7 +189,7 @@ impl Cursor {
         self.run(ackset::Command::Configure(config), around)
     }
 
-    fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRefusal> {
         let Start { offset: sought, after, read } = start;
         let may_lie_ahead = around.stream.is_upgraded() && self.leases().is_some();
         let to = if may_lie_ahead { sought.min(around.extent.next) } else { sought };
@@ -218,16 +226,13 @@ impl Cursor {
     /// Without `in_runs` each message gets a row of its own, as storage level 4 has it.
     fn take(&mut self, take: Take, in_runs: bool, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
         let Take { consumer, token, skipped, messages: mut planned } = take;
-        let mut messages = self.owners.with_token(token);
+        let messages = self.owners.with_token(token);
         if !messages.is_empty() {
             return Ok(Claimed { messages, dropped: Vec::new() });
         }
-        self.admit(&consumer, limits::CURSOR_BYTES_SPARE, around)?;
-        let new = planned.iter().filter(|message| self.lease(message.offset).is_none()).count();
-        let each = OWNER_BYTES + self.leases().map_or(0, |_| LEASE_BYTES);
-        if new > 0
-            && let Err(full) = self.has_room(new * each + limits::CURSOR_BYTES_SPARE, around)
-        {
+        // A share group's cursor may know no consumer, and only a new one can then drain it.
+        self.admit(&consumer, if self.share().is_some() { 0 } else { limits::CURSOR_BYTES_SPARE }, around)?;
+        if let Err(full) = self.has_room_for(&planned, around) {
             // The due messages need no room.
             planned.retain(|message| self.lease(message.offset).is_some());
             if planned.is_empty() {
@@ -237,21 +242,21 @@ impl Cursor {
 
         let now = around.at.leader_ts;
         self.pass(skipped, around)?;
-        for message @ Position { offset, .. } in planned {
-            let ascends = messages.last().is_none_or(|last| last.offset < offset);
-            let is_ready = self.set.is_live(offset) || self.repeatable(offset, now).is_some();
-            if ascends && is_ready && around.stream.has(offset, around.extent) {
-                messages.push(message);
-            }
-        }
+        let messages = self.ready_of(&planned, around);
         self.settle(Verdict::Accept, Ranges::of(messages.iter().map(|one| (one.offset, one.offset + 1))), around)?;
 
         let consumer = self.owners.see(&consumer, now, !messages.is_empty());
         let mut place = 0;
         while let Some(Position { offset, id }) = messages.get(place).copied() {
-            let deliveries = self.repeatable(offset, now).unwrap_or(0) + 1;
-            let owner = Owner { offset, consumer, token, delivered_ms: now, deliveries };
-            if in_runs && let Some(run) = self.owners.new_run(id, owner, &messages[place + 1..]) {
+            let before = self.repeatable(offset, now);
+            let owner = Owner { offset, consumer, token, delivered_ms: now, deliveries: before.unwrap_or(0) + 1 };
+            let later = &messages[place + 1..];
+            if before.is_some()
+                && self.share().is_some()
+                && let Some(count) = self.deliver_again(owner, id, later)
+            {
+                place += count;
+            } else if in_runs && let Some(run) = self.owners.new_run(id, owner, later) {
                 place += run.len();
                 self.deliver_run(run);
             } else {
@@ -263,6 +268,44 @@ impl Cursor {
             self.advance(*last, around);
         }
         Ok(Claimed { messages, dropped: Vec::new() })
+    }
+
+    /// Checks that there is room for those of the messages that are not pending.
+    fn has_room_for(&self, messages: &[Position], around: Around<'_>) -> Result<(), StreamRefusal> {
+        let each = OWNER_BYTES + self.leases().map_or(0, |_| LEASE_BYTES);
+        let fit = |count: usize| self.has_room(count * each + limits::CURSOR_BYTES_SPARE, around);
+        fit(messages.len()).or_else(|_| {
+            let new = messages.iter().filter(|message| self.lease(message.offset).is_none()).count();
+            if new == 0 { Ok(()) } else { fit(new) }
+        })
+    }
+
+    /// The planned messages that ascend, have their record, and are unread or due.
+    fn ready_of(&self, planned: &[Position], around: Around<'_>) -> Vec<Position> {
+        let Around { at, extent, stream, .. } = around;
+        let is_ready = |offset: i64| {
+            (self.set.is_live(offset) || self.repeatable(offset, at.leader_ts).is_some()) && stream.has(offset, extent)
+        };
+
+        let mut messages: Vec<Position> = Vec::with_capacity(planned.len());
+        for range in planned.chunk_by(|message, next| message.offset.checked_add(1) == Some(next.offset)) {
+            // One look at a whole range spares a look at each of its messages.
+            let start = range[0].offset;
+            let next = start.saturating_add(range.len() as i64);
+            let is_all_unread = range.len() > 1
+                && extent.start <= start
+                && next <= extent.next
+                && self.unread(Extent { start, next }).next() == Some((start, next))
+                && stream.count(start, next) == range.len() as u64;
+
+            for message in range {
+                let ascends = messages.last().is_none_or(|last| last.offset < message.offset);
+                if ascends && (is_all_unread || is_ready(message.offset)) {
+                    messages.push(*message);
+                }
+            }
+        }
+        messages
     }
 
     /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::cursor::{Around, Identity};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
-    Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Reply, RetentionPolicy, Row,
-    Start, StreamRefusal, StreamState, Take,
+    Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Replacement, Reply,
+    RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{AckSetRefusal, Ranges};
@@ -126,7 +126,7 @@ impl StreamState {
     pub(super) fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRefusal> {
         let Some(leases) = leases.filter(|_| self.is_upgraded()) else { return Ok(()) };
         let others = self.cursors.open.values().filter(|other| other.name() != name);
-        let others: Vec<&Leases> = others.filter_map(Cursor::leases).collect();
+        let others: Vec<&Leases> = others.filter_map(|other| other.rules().consumer_leases()).collect();
         if leases.consumers_max.is_some_and(|max| (others.len() + self.readers().len()) as u64 >= max) {
             return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
         }
@@ -154,7 +154,7 @@ impl StreamState {
         if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
             return Err(StreamRefusal::LongName);
         }
-        self.check_leases(&identity.name, identity.rules.leases.as_deref())?;
+        self.check_leases(&identity.name, identity.rules.consumer_leases())?;
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
         let number =
             numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRefusal::TooManyCursors)?;
@@ -182,7 +182,17 @@ impl StreamState {
             && let Some(cursor) = self.cursors.get(which)
             && cursor.leases().map(|known| &known.subjects) != rules.leases.as_ref().map(|new| &new.subjects)
         {
-            self.check_leases(cursor.name(), rules.leases.as_deref())?;
+            self.check_leases(cursor.name(), rules.consumer_leases())?;
+        }
+
+        // Nothing of a deleted group reaches the next group of its name.
+        if let Change::Replace(Named(Replacement { start, rules })) = &change
+            && let Some(cursor) = self.cursors.get(which)
+            && cursor.rules().group_index().zip(rules.group_index()).is_some_and(|(known, new)| known != new)
+        {
+            let identity = Identity { generation: scene.at.index, rules: rules.clone(), ..cursor.identity.clone() };
+            self.change(which, Change::Close, scene, rows)?;
+            return self.open(identity, *start, scene, rows);
         }
 
         let room = self.room(scene);
@@ -200,9 +210,10 @@ impl StreamState {
         let reply = cursor.change(change, Around { at: scene.at, extent: scene.extent, stream: self, room });
         let mut accepted = std::mem::take(&mut cursor.accepted);
         // A cursor that only looks into a work queue takes nothing away from its workers.
-        if self.limits.retention == RetentionPolicy::WorkQueue && cursor.leases().is_none() {
+        if self.limits.retention == RetentionPolicy::WorkQueue && cursor.rules().consumer_leases().is_none() {
             accepted.clear();
         }
+        cursor.forget_idle_members();
         cursor.take_rows(which.number, rows);
         self.cursors.insert(which.number, cursor);
         self.erase_settled(passed, &accepted, scene.extent);
@@ -271,6 +282,7 @@ fn growth(command: &Command) -> Option<usize> {
         Command::Change(_, Change::AddConsumer(_) | Change::Configure(_) | Change::Skip(_)) | Command::Open { .. } => {
             Some(0)
         }
+        Command::Change(_, Change::Acknowledge(_) | Change::Replace(_)) => Some(0),
         _ => None,
     }
 }
@@ -281,7 +293,9 @@ fn passed_by(change: &Change, extent: Extent) -> Vec<(i64, i64)> {
         Change::Take(Take { skipped, .. }) | Change::TakeRanges(RangedTake { skipped, .. }) | Change::Skip(skipped) => {
             skipped.within(extent.next).unwrap_or_default()
         }
-        Change::Close | Change::Seek(_) | Change::RemoveConsumer(_) => vec![(extent.start, extent.next)],
+        Change::Close | Change::Seek(_) | Change::RemoveConsumer(_) | Change::Replace(_) => {
+            vec![(extent.start, extent.next)]
+        }
         _ => Vec::new(),
     }
 }

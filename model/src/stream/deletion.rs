@@ -153,6 +153,7 @@ impl StreamState {
             for id in ids {
                 cursor.owners.remove(id);
             }
+            cursor.forget_idle_members();
             cursor.take_rows(*number, rows);
             self.cursors.bytes -= before - cursor.bytes();
         }

@@ -54,6 +54,18 @@ pub struct Lease {
     pub sequence: u64,
 }
 
+/// Pending messages with the offsets `from..to`, which share an owner and a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeasedRange {
+    pub from: i64,
+    pub to: i64,
+    pub(super) consumer: u64,
+    /// The token of the take that delivered the messages.
+    pub token: u64,
+    pub deliveries: u64,
+    pub due_ms: i64,
+}
+
 /// How far the deliveries of a cursor with leases have come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivered {
@@ -85,6 +97,12 @@ pub enum LeaseVerdict {
     Renew,
     /// For the leader: a due message ends if its record is gone, and dies if it has had all its deliveries.
     Retire,
+}
+
+impl LeasedRange {
+    pub fn count(&self) -> u64 {
+        self.to.abs_diff(self.from)
+    }
 }
 
 impl Leases {

@@ -3,8 +3,8 @@
 
 use super::cursor::Around;
 use super::{
-    Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, Leases, OwnedRun, Owner, Part, Position, Receipt,
-    RetentionPolicy, StreamRefusal,
+    Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, LeasedRange, Leases, OwnedRun, Owner, Part, Position,
+    Receipt, RetentionPolicy, StreamRefusal,
 };
 
 impl Cursor {
@@ -38,6 +38,11 @@ impl Cursor {
         self.owners.leased(offset).map(|(id, owner, _)| (id, owner))
     }
 
+    /// The messages of `from..to` that have a lease, ascending.
+    pub fn leased_ranges(&self, from: i64, to: i64) -> impl Iterator<Item = LeasedRange> + '_ {
+        self.owners.leased_ranges(from, to)
+    }
+
     /// The offsets whose lease is over at `now_ms`, or whose record the log start has passed.
     pub fn due(&self, now_ms: i64, extent: Extent) -> impl Iterator<Item = i64> + '_ {
         let passed = self.owners.leased_from(0).take_while(move |offset| *offset < extent.start);
@@ -67,7 +72,7 @@ impl Cursor {
     }
 
     pub fn is_spent(&self, owner: &Owner) -> bool {
-        self.identity.rules.delivery_limit.is_some_and(|limit| owner.deliveries >= limit.into())
+        self.identity.rules.is_spent(owner.deliveries)
     }
 
     /// Whether a message still has the lease of its delivery, which no receipt has changed.
@@ -97,6 +102,22 @@ impl Cursor {
     pub(super) fn deliver_run(&mut self, run: OwnedRun) {
         let lease = self.next_lease(&run.owner, run.len() as u64, run.last());
         self.owners.put_run(run, lease);
+    }
+
+    /// As [`Self::deliver`], for the due message that `owner` is for, and for those of the `later` ones that adjoin it
+    /// in its run. Returns their number.
+    pub(super) fn deliver_again(&mut self, owner: Owner, id: Id, later: &[Position]) -> Option<usize> {
+        let from = owner.offset;
+        let to = self.leased_ranges(from, i64::MAX).next()?.to;
+        let more = later.iter().zip(from + 1..to).take_while(|(message, offset)| message.offset == *offset).count();
+        let last = later[..more].last().copied().unwrap_or(Position { offset: from, id });
+
+        let next = self.next_lease(&owner, more as u64 + 1, last)?;
+        self.owners.change_range(from, last.offset + 1, |known, lease| {
+            *known = owner;
+            *lease = Lease { first_sequence: lease.first_sequence, ..next };
+        });
+        Some(more + 1)
     }
 
     /// Numbers `count` deliveries that end with `last`, and returns the first one's lease, if the cursor has leases.

@@ -141,19 +141,33 @@ impl OwnedRun {
         self.members.partition_point(|member| is_before(self.position(*member)))
     }
 
+    /// The places of the members whose offsets lie in `from..to`.
+    pub(super) fn within(&self, from: i64, to: i64) -> Range<usize> {
+        let start = self.count_before(|message| message.offset < from);
+        start..self.count_before(|message| message.offset < to).max(start)
+    }
+
+    /// The half-open ranges of those members' offsets.
+    pub(super) fn ranges(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let ranges = self.members[self.within(from, to)].chunk_by(|one, next| one.offset.abs_diff(next.offset) == 1);
+        ranges.map(|members| {
+            let first = self.position(members[0]).offset;
+            (first, first.saturating_add(members.len() as i64))
+        })
+    }
+
     /// Whether a message lies between the base and the last member, by its id or by its offset.
     pub(super) fn spans(&self, message: Position) -> bool {
         let last = self.last();
         (self.id..=last.id).contains(&message.id) || (self.owner.offset..=last.offset).contains(&message.offset)
     }
 
-    /// The runs before, of and behind a message, each with the member that is its base.
-    pub(super) fn split(&self, message: Position) -> impl Iterator<Item = (RunMember, OwnedRun)> + '_ {
-        let side = move |member: &RunMember| {
-            let own = self.position(*member);
-            (own.id.cmp(&message.id), own.offset.cmp(&message.offset))
-        };
-        self.members.chunk_by(move |one, next| side(one) == side(next)).map(|members| {
+    /// Splits the run wherever `side` changes. Each piece comes with the member that is its base.
+    pub(super) fn split<S: PartialEq>(
+        &self,
+        side: impl Fn(Position) -> S,
+    ) -> impl Iterator<Item = (RunMember, OwnedRun)> {
+        self.members.chunk_by(move |one, next| side(self.position(*one)) == side(self.position(*next))).map(|members| {
             let base = members[0];
             let (id, owner) = self.owner_of(base);
             (base, OwnedRun { id, owner, members: members.iter().map(|member| member.behind(base)).collect() })

@@ -1,13 +1,14 @@
 //! The consumers of a named cursor, and which of them owns each pending message. The messages are kept in runs.
-//! Invariants: every owner is a consumer; the indexes hold exactly the runs; no run begins within the ids of another,
-//! nor one with a lease within the offsets of another, so a message can only be in the last run that begins before it.
+//! Invariants: every owner is a consumer, or nobody; the indexes hold exactly the runs; no run begins within the ids of
+//! another, nor one with a lease within the offsets of another, so a message can only be in the last run that begins
+//! before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Id, Lease, OwnedRun, Owner, Part, Position};
+use super::{Id, Lease, LeasedRange, OwnedRun, Owner, Part, Position};
 use crate::cursor::ackset::OffsetSet;
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
@@ -16,6 +17,8 @@ use crate::planted::{self, Bug};
 pub(super) const OWNER_BYTES: usize = 80;
 pub(super) const LEASE_BYTES: usize = 64;
 pub(super) const CONSUMER_BYTES: usize = 128;
+/// Stands for the consumer of a released message in a share group's cursor.
+pub(super) const NOBODY: u64 = u64::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
@@ -167,9 +170,22 @@ impl Owners {
         for key in keys {
             let lease = self.runs.get(&key).and_then(|run| self.lease_of(run));
             let Some(run) = self.unlink(key) else { continue };
-            for (base, piece) in run.split(message) {
+            for (base, piece) in run.split(|own| (own.id.cmp(&message.id), own.offset.cmp(&message.offset))) {
                 self.link(piece, lease.map(|lease| base.lease(lease)));
             }
+        }
+    }
+
+    /// Changes the owner and the lease of the messages `from..to`, which lie in one run with a lease.
+    pub(super) fn change_range(&mut self, from: i64, to: i64, change: impl Fn(&mut Owner, &mut Lease)) {
+        let Some((key, of_run)) = self.leased_before(from).map(|(run, lease)| (run.id, lease)) else { return };
+        let Some(run) = self.unlink(key) else { return };
+        for (base, mut piece) in run.split(|own| (from..to).contains(&own.offset)) {
+            let mut lease = base.lease(of_run);
+            if (from..to).contains(&piece.owner.offset) {
+                change(&mut piece.owner, &mut lease);
+            }
+            self.link(piece, Some(lease));
         }
     }
 
@@ -246,10 +262,8 @@ impl Owners {
 
     /// Removes the messages of `from..to` that have a lease, and returns their offsets.
     pub(super) fn remove_leased(&mut self, from: i64, to: i64) -> Vec<i64> {
-        let runs = self.leased_runs(from).take_while(|run| run.owner.offset < to).map(|run| {
-            (run.id, run.count_before(|message| message.offset < from)..run.count_before(|message| message.offset < to))
-        });
-        let runs: Vec<(Id, Range<usize>)> = runs.collect();
+        let runs = self.leased_runs(from).take_while(|run| run.owner.offset < to);
+        let runs: Vec<(Id, Range<usize>)> = runs.map(|run| (run.id, run.within(from, to))).collect();
         runs.into_iter().flat_map(|(key, within)| self.remove_members(key, within)).collect()
     }
 
@@ -316,6 +330,14 @@ impl Owners {
         (owner.offset == offset).then(|| (id, owner, member.lease(lease)))
     }
 
+    pub(super) fn leased_ranges(&self, from: i64, to: i64) -> impl Iterator<Item = LeasedRange> + '_ {
+        self.leased_runs(from).take_while(move |run| run.owner.offset < to).flat_map(move |run| {
+            let Owner { consumer, token, deliveries, .. } = run.owner;
+            let due_ms = self.lease_of(run).map_or(0, |lease| lease.due_ms);
+            run.ranges(from, to).map(move |(from, to)| LeasedRange { from, to, consumer, token, deliveries, due_ms })
+        })
+    }
+
     /// The lease of the run's base.
     pub(super) fn lease_of(&self, run: &OwnedRun) -> Option<Lease> {
         self.leases.get(&run.owner.offset).map(|(_, lease)| *lease)
@@ -348,7 +370,7 @@ impl Owners {
         let ends = self.leased_runs(0).map(|run| run.last().offset);
         self.numbers.len() == self.consumers.len()
             && ends.zip(self.leases.keys().skip(1)).all(|(last, next)| last < *next)
-            && self.by_consumer.keys().all(|one| self.consumers.contains_key(one))
+            && self.by_consumer.keys().all(|one| *one == NOBODY || self.consumers.contains_key(one))
     }
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::Leases;
+use super::{Leases, ShareRules};
 use crate::limits::NAME_BYTES_MAX;
 use crate::named::is_default;
 
@@ -26,6 +26,9 @@ pub struct Rules {
     /// Without leases, a pending message stays with its consumer until it is claimed. People do not set these by name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leases: Option<Box<Leases>>,
+    /// Set, together with `leases`, for the cursor of a share group. From storage level 5 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub share: Option<Box<ShareRules>>,
 }
 
 /// Which messages are delivered one at a time and in order: those that agree in this.
@@ -47,6 +50,22 @@ pub enum RulesError {
 
 impl Rules {
     pub const NAMES: [&str; 4] = ["dead.letter.topic", "delivery.limit", "ordered.by", "pins"];
+
+    /// See [`ShareRules::group_index`].
+    pub fn group_index(&self) -> Option<u64> {
+        self.share.as_ref().map(|share| share.group_index)
+    }
+
+    /// The leases of a stream's own consumer. A share group is none: it has no place among the consumers of a work
+    /// queue, and removes no record there.
+    pub fn consumer_leases(&self) -> Option<&Leases> {
+        self.leases.as_deref().filter(|_| self.share.is_none())
+    }
+
+    /// Whether a message that was delivered so often is not delivered again.
+    pub fn is_spent(&self, deliveries: u64) -> bool {
+        self.delivery_limit.is_some_and(|limit| deliveries >= limit.into())
+    }
 
     /// Sets a rule by its name. An empty value unsets it.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), RulesError> {

@@ -1,0 +1,237 @@
+//! The cursor of a share group: a cursor with leases, in which only a message's holder may settle it (KIP-932).
+//! A consumer holds a message until its lease ends. A released message stays pending without a consumer, and is due.
+//! Invariants: each consumer owns a message, so random names leave nothing behind; only a death costs a row per message.
+
+use serde::{Deserialize, Serialize};
+
+use super::cursor::Around;
+use super::owners::NOBODY;
+use super::{Cursor, Extent, Id, LeaseVerdict, LeasedRange, Position, Rules, Start, StreamRefusal, Unsent};
+use crate::cursor::ackset::AckSetRefusal;
+use crate::limits;
+use crate::planted::{self, Bug};
+
+/// The rules of a share group's cursor, besides its [`super::Leases`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareRules {
+    /// The Raft index at which the coordinator has created the group. It tells groups of one name apart.
+    pub group_index: u64,
+    /// The records of open and aborted transactions are delivered too.
+    pub reads_uncommitted: bool,
+    pub can_renew: bool,
+    /// A dead letter has the key and the value of its record.
+    pub letters_have_value: bool,
+}
+
+/// A consumer's verdicts, which succeed or fail together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acknowledge {
+    pub consumer: String,
+    /// The token of the take that follows in the same request. A repetition must not settle what that has delivered.
+    pub take_token: Option<u64>,
+    /// Ascending, without overlap.
+    pub ranges: Vec<Acknowledgement>,
+}
+
+/// A verdict on the offsets `first..=last`. A release has no delay, and a gap is accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acknowledgement {
+    pub first: i64,
+    pub last: i64,
+    pub verdict: LeaseVerdict,
+}
+
+/// A new start and new rules for a share group's cursor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    pub start: Start,
+    pub rules: Rules,
+}
+
+impl Cursor {
+    pub fn share(&self) -> Option<&ShareRules> {
+        self.identity.rules.share.as_deref()
+    }
+
+    fn require_share(&self) -> Result<&ShareRules, StreamRefusal> {
+        self.share().ok_or(StreamRefusal::NoCursor)
+    }
+
+    /// The messages that apply would settle at `now_ms`, each range with its verdict.
+    ///
+    /// # Errors
+    /// The consumer does not hold one of the offsets. Those pass that lie below the log start, and those that an accept
+    /// or a reject finds as it would leave them, so that it can be repeated.
+    pub fn verdicts(
+        &self,
+        acknowledge: &Acknowledge,
+        now_ms: i64,
+        extent: Extent,
+    ) -> Result<Vec<(LeasedRange, LeaseVerdict)>, StreamRefusal> {
+        let can_renew = self.require_share()?.can_renew;
+        let consumer = self.owners.numbers.get(&acknowledge.consumer).copied();
+        let is_held = |range: &LeasedRange| {
+            let is_own = Some(range.consumer) == consumer && Some(range.token) != acknowledge.take_token;
+            (is_own && now_ms < range.due_ms) || planted::is(Bug::AnybodyAcknowledges)
+        };
+
+        let mut verdicts = Vec::new();
+        let mut end = 0;
+        for Acknowledgement { first, last, verdict } in acknowledge.ranges.iter().copied() {
+            if first < end || last < first {
+                return Err(AckSetRefusal::Ranges.into());
+            }
+            if last >= extent.next {
+                return Err(StreamRefusal::NotHeld);
+            }
+            end = last + 1;
+
+            let start = extent.start.clamp(first, end);
+            let mut held = 0;
+            for range in self.leased_ranges(first, end).filter(is_held) {
+                held += range.to.max(start).abs_diff(range.from.max(start));
+                verdicts.push((range, verdict));
+            }
+
+            let others = end.abs_diff(start) - held;
+            let passes = match verdict {
+                LeaseVerdict::Accept => others == 0 || self.unsettled(Extent { start, next: end }) == held,
+                LeaseVerdict::Reject => others == self.died.count(start, end),
+                LeaseVerdict::Release { .. } => others == 0,
+                LeaseVerdict::Renew => others == 0 && can_renew,
+                LeaseVerdict::Retire => false,
+            };
+            if !passes {
+                return Err(StreamRefusal::NotHeld);
+            }
+        }
+        Ok(verdicts)
+    }
+
+    /// How many offsets of the span are unread, pending or dead.
+    fn unsettled(&self, span: Extent) -> u64 {
+        self.needed(span).map(|(from, to)| to.min(span.next).abs_diff(from)).sum()
+    }
+
+    /// Returns the number of messages that have got a verdict.
+    pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge, around: Around<'_>) -> Result<u64, StreamRefusal> {
+        let now_ms = around.at.leader_ts;
+        let verdicts = self.verdicts(acknowledge, now_ms, around.extent)?;
+        let with_reject = verdicts.iter().filter(|(_, verdict)| *verdict == LeaseVerdict::Reject);
+        let rejected: Vec<Position> = with_reject.flat_map(|(range, _)| self.messages_of(*range)).collect();
+        // A confirmed reject is final, so its dead letter must fit.
+        if !rejected.is_empty() {
+            self.has_room(rejected.len() * limits::CURSOR_MESSAGE_BYTES, around)?;
+        }
+
+        let mut released = Vec::new();
+        for (range, verdict) in verdicts.iter().copied() {
+            match verdict {
+                LeaseVerdict::Accept => self.accept_range(range),
+                LeaseVerdict::Release { .. } => released.push(range),
+                LeaseVerdict::Renew => {
+                    let due_ms = self.leases().map_or(now_ms, |leases| leases.due_ms(range.deliveries, now_ms));
+                    self.owners.change_range(range.from, range.to, |owner, lease| {
+                        owner.delivered_ms = now_ms;
+                        lease.due_ms = due_ms;
+                    });
+                }
+                LeaseVerdict::Reject | LeaseVerdict::Retire => {}
+            }
+        }
+        self.fail(&rejected, &released, around)?;
+        Ok(verdicts.iter().map(|(range, _)| range.count()).sum())
+    }
+
+    /// Returns the number of the consumer's messages.
+    pub(super) fn dismiss(&mut self, consumer: &str, around: Around<'_>) -> Result<u64, StreamRefusal> {
+        self.require_share()?;
+        let number = self.owners.numbers.get(consumer).copied();
+        let owned: Vec<_> = self.leased_ranges(0, i64::MAX).filter(|range| Some(range.consumer) == number).collect();
+        if planted::is(Bug::DismissAccepts) {
+            return Ok(self.owners.remove_consumer(consumer));
+        }
+        self.fail(&[], &owned, around)?;
+        Ok(owned.iter().map(LeasedRange::count).sum())
+    }
+
+    /// A lease that is over is recalled too, since it may have ended while its consumer reached no leader.
+    pub(super) fn recall(&mut self) -> Result<u64, StreamRefusal> {
+        self.require_share()?;
+        let owned: Vec<_> = self.leased_ranges(0, i64::MAX).filter(|range| range.consumer != NOBODY).collect();
+        Ok(self.release(&owned, planted::is(Bug::RecallCounts)))
+    }
+
+    pub(super) fn recall_unsent(&mut self, unsent: Unsent) -> u64 {
+        let is_unsent = |range: &LeasedRange| range.token == unsent.token && range.consumer != NOBODY;
+        let ranges: Vec<_> = self.leased_ranges(unsent.from, i64::MAX).filter(is_unsent).collect();
+        self.release(&ranges, planted::is(Bug::UnsentCounted))
+    }
+
+    /// For the cursor's own group. Dead letters that have yet to leave stay.
+    pub(super) fn replace(&mut self, replacement: Replacement, around: Around<'_>) -> Result<u64, StreamRefusal> {
+        let Replacement { start, rules } = replacement;
+        if self.share().is_none() || rules.group_index() != self.rules().group_index() {
+            return Err(StreamRefusal::Exists);
+        }
+        if start.offset < 0 {
+            return Err(AckSetRefusal::OutOfRange.into());
+        }
+
+        self.configure(rules, around)?;
+        self.seek(start, around)?;
+        self.owners.remove_ids(Id::ZERO, Id::MAX);
+        Ok(1)
+    }
+
+    /// Ends every change of the cursor's owners.
+    pub(super) fn forget_idle_members(&mut self) {
+        while self.share().is_some()
+            && let Some(name) = self.owners.longest_idle().map(|consumer| consumer.name.clone())
+        {
+            self.owners.remove_consumer(&name);
+        }
+    }
+
+    fn accept_range(&mut self, range: LeasedRange) {
+        let offsets = self.owners.remove_leased(range.from, range.to);
+        self.note_accepted(offsets);
+    }
+
+    /// The rejected messages die, and so do those of the released ones that have had all their deliveries.
+    fn fail(
+        &mut self,
+        rejected: &[Position],
+        released: &[LeasedRange],
+        around: Around<'_>,
+    ) -> Result<(), StreamRefusal> {
+        self.release(released, true);
+        let spent = released.iter().filter(|range| self.rules().is_spent(range.deliveries));
+        let spent: Vec<Position> = spent.flat_map(|range| self.messages_of(*range)).collect();
+
+        // A message without its record has no dead letter.
+        let has_record = |message: &Position| around.stream.has(message.offset, around.extent);
+        for message in rejected.iter().chain(&spent).filter(|message| !has_record(message)) {
+            self.owners.remove(message.id);
+        }
+        self.kill(rejected, &[], around)?;
+        self.kill(&[], &spent, around)
+    }
+
+    /// Takes messages from their consumers, makes them due by every clock, and returns their number.
+    fn release(&mut self, ranges: &[LeasedRange], is_counted: bool) -> u64 {
+        for range in ranges {
+            self.owners.change_range(range.from, range.to, |owner, lease| {
+                owner.consumer = NOBODY;
+                owner.token = 0;
+                owner.deliveries = owner.deliveries.saturating_sub(u64::from(!is_counted));
+                lease.due_ms = 0;
+            });
+        }
+        ranges.iter().map(LeasedRange::count).sum()
+    }
+
+    fn messages_of(&self, range: LeasedRange) -> impl Iterator<Item = Position> + '_ {
+        (range.from..range.to).filter_map(|offset| Some(Position { offset, id: self.leased(offset)?.0 }))
+    }
+}
