@@ -66,4 +66,29 @@ mod tests {
             assert_eq!(gate.check(&payload), Ok(()));
         }
     }
+
+    #[test]
+    fn nothing_of_a_share_group_passes_below_level_5() {
+        use model::named::Named;
+        use stream::{Acknowledge, Change, Command, CursorRef, Id, Replacement, Rules, Start};
+
+        let start = Start { offset: 0, after: Id::ZERO, read: None };
+        let rules = Rules { share: Some(Box::default()), ..Rules::default() };
+        let changes = [
+            Change::Configure(Named(rules.clone())),
+            Change::Acknowledge(Acknowledge { consumer: String::new(), take_token: None, ranges: Vec::new() }),
+            Change::Dismiss(String::new()),
+            Change::Recall,
+            Change::Replace(Named(Replacement { start, rules: Rules::default() })),
+        ];
+        let changes = changes.map(|change| Command::Change(CursorRef { number: 1, generation: 1 }, change));
+        let open = Command::Open { name: String::new(), token: 1, start, rules: Named(rules) };
+
+        let gate = Gate::new();
+        gate.raise(4);
+        for command in changes.into_iter().chain([open]) {
+            let payload = Payload::command(Tag::StreamBatch, 0, storage::codec::encode(&stream::Batch(vec![command])));
+            assert_eq!(gate.check(&payload), Err(LevelTooLow { needed: Level::V5 }));
+        }
+    }
 }

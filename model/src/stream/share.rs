@@ -1,6 +1,6 @@
 //! The cursor of a share group: a cursor with leases, in which only a message's holder may settle it (KIP-932).
 //! A consumer holds a message until its lease ends. A released message stays pending without a consumer, and is due.
-//! Invariants: each consumer owns a message, so random names leave nothing behind; only a death costs a row per message.
+//! Invariants: each consumer owns a message, so random names leave no trace; only a death costs a row per message.
 
 use serde::{Deserialize, Serialize};
 

@@ -10,6 +10,7 @@ mod naive;
 mod ranged;
 mod readers;
 mod retention;
+mod share;
 mod unsent;
 mod upgraded;
 

@@ -48,6 +48,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-stream-deadline", deadlines::of_a_stream),
     ("5/log-delete-policies", upgraded::delete_policies),
     ("5/log-pauses", cursors::pauses),
+    ("5/log-share-groups", cursors::share_groups),
     ("5/log-transactions", transactions::steps),
     ("5/log-transactions-with-readers", transactions::with_readers),
 ];
@@ -106,9 +107,16 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Change(_, Change::AcceptIds(_)),
             Command::Change(_, Change::AcceptOffsets(_)),
             Command::Change(_, Change::Pause(_)),
+            Command::Change(_, Change::Acknowledge(_)),
+            Command::Change(_, Change::Dismiss(_)),
+            Command::Change(_, Change::Recall),
+            Command::Change(_, Change::Replace(_)),
         ]
     );
+    assert_refusals_are_covered(&coverage);
+}
 
+fn assert_refusals_are_covered(coverage: &Coverage) {
     // The exceptions take a stream of `STREAM_BYTES_MAX`, which is too slow to fill here.
     assert_covers!(coverage.replies.iter().flat_map(refusals), [
         StreamRefusal::NoCursor,
@@ -119,6 +127,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
         StreamRefusal::LogFull,
         StreamRefusal::NotOwnTopic,
         StreamRefusal::Invalid(_),
+        StreamRefusal::NotHeld,
         StreamRefusal::Conflict(ConsumerConflict::ConsumersMax),
         StreamRefusal::Conflict(ConsumerConflict::Unfiltered),
         StreamRefusal::Conflict(ConsumerConflict::Overlap),

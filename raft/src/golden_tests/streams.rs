@@ -5,13 +5,15 @@ use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
 use model::stream::{
+    Acknowledge, Acknowledgement, DeletePolicy, DeleteScope, Deletion, Replacement, ShareRules, TrimStep,
+};
+use model::stream::{
     Batch, Block, Change, Claim, Command, Consumer, Contents, Count, CursorRef, Deadline, DeadlineCommand, Delivered,
     Discard, Expiring, Head, Id, IdRange, Identity, Indexed, Key, Lease, LeaseVerdict, Leases, OrderedBy, Outline,
     OwnedRun, Owner, Part, Position, PositionRange, Progress, RangedTake, Reader, ReaderCommand, ReaderRef, Receipt,
     RecordSize, Renewal, RetentionPolicy, Row, Rules, Run, RunMember, Start, StreamLimits, Take, Terms, Unsent,
     Upgraded, Value, When,
 };
-use model::stream::{DeletePolicy, DeleteScope, Deletion, TrimStep};
 
 use super::cursors::PLACE;
 use super::{Golden, check, pin, variants};
@@ -22,6 +24,7 @@ const ID: Id = Id { ms: NOW as u64, seq: 301 };
 const AT: Position = Position { offset: 300, id: ID };
 const HEAD: Head = Head { last: ID, last_removed: Id { ms: 5, seq: 0 }, added_before: -2 };
 const START: Start = Start { offset: 300, after: ID, read: Some(299) };
+const REJECTED: Acknowledgement = Acknowledgement { first: 5, last: 300, verdict: LeaseVerdict::Reject };
 
 fn name() -> String {
     "workers".to_owned()
@@ -34,6 +37,7 @@ fn rules(ordered_by: OrderedBy) -> Rules {
         ordered_by: Some(ordered_by),
         pins: true,
         leases: None,
+        share: None,
     }
 }
 
@@ -50,6 +54,11 @@ fn with_leases() -> Rules {
         paused_until_ms: None,
     };
     Rules { leases: Some(Box::new(leases)), ..Rules::default() }
+}
+
+fn shared() -> Rules {
+    let share = ShareRules { group_index: 70_000, reads_uncommitted: true, can_renew: true, letters_have_value: true };
+    Rules { share: Some(Box::new(share)), ..with_leases() }
 }
 
 pub(super) fn limits(discard: Discard, retention: RetentionPolicy) -> StreamLimits {
@@ -132,6 +141,10 @@ fn commands() {
             AcceptIds: Change::AcceptIds(vec![IdRange { first: ID, more: 300 }]);
             AcceptOffsets: Change::AcceptOffsets(Ranges::of([(5, 300)]));
             Pause: Change::Pause(Some(NOW));
+            Acknowledge: Change::Acknowledge(Acknowledge { consumer: name(), take_token: Some(TOKEN), ranges: vec![REJECTED] });
+            Dismiss: Change::Dismiss(name());
+            Recall: Change::Recall;
+            Replace: Change::Replace(Named(Replacement { start: START, rules: shared() }));
         });
     });
 }

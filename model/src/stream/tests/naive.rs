@@ -1,5 +1,7 @@
 //! Random histories of a stream with two cursors, against plain lists and sets.
 
+mod share;
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;

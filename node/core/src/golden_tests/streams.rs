@@ -223,6 +223,7 @@ fn outcomes() {
             Id: StreamRefusal::Id(IdRefusal::Exhausted);
             Invalid: StreamRefusal::Invalid(model::cursor::ackset::AckSetRefusal::OutOfRange);
             Conflict: StreamRefusal::Conflict(ConsumerConflict::Overlap);
+            NotHeld: StreamRefusal::NotHeld;
         });
         variants!(golden, ConsumerConflict {
             ConsumersMax: ConsumerConflict::ConsumersMax;

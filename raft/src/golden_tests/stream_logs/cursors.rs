@@ -3,8 +3,8 @@
 use model::cursor::ackset::{self, CursorId, Ranges};
 use model::named::Named;
 use model::stream::{
-    Change, Claim, Command, Count, CursorRef, Id, LeaseVerdict, Leases, OrderedBy, Receipt, RetentionPolicy, Rules,
-    Start, StreamLimits, Take, Terms, Unsent, When,
+    Acknowledge, Acknowledgement, Change, Claim, Command, Count, CursorRef, Id, LeaseVerdict, Leases, OrderedBy,
+    Receipt, Replacement, RetentionPolicy, Rules, ShareRules, Start, StreamLimits, Take, Terms, Unsent, When,
 };
 
 use super::replay::Log;
@@ -321,4 +321,50 @@ pub(super) fn lease_ranges(log: &mut Log<'_>) {
     log.change(cursor, [Change::Configure(Named(leased(2, cumulative)))]);
     log.change_ranged(cursor, [Change::Take(log.plan("bob", &[5, 11, 12, 13]))]);
     log.change_ranged(cursor, [settle(&[11], 1, LeaseVerdict::Accept)]);
+}
+
+/// A share group ends deliveries in every way, beside the consumer of a work queue.
+pub(super) fn share_groups(log: &mut Log<'_>) {
+    use LeaseVerdict::{Accept, Reject, Renew};
+
+    let rules = |group_index| Rules {
+        dead_letter_topic: Some("dead".to_owned()),
+        share: Some(Box::new(ShareRules { group_index, can_renew: true, ..ShareRules::default() })),
+        ..leased(2, short_leases())
+    };
+    let acknowledge = |consumer: &str, first, last, verdict| {
+        let ranges = vec![Acknowledgement { first, last, verdict }];
+        Change::Acknowledge(Acknowledge { consumer: consumer.to_owned(), take_token: None, ranges })
+    };
+    let release = LeaseVerdict::Release { delay_ms: 0 };
+    log.commands([Command::Upgrade, Command::Begin]);
+    log.set_limits(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
+    log.open("workers", leased(1, short_leases()));
+    let cursor = log.open("group", rules(7));
+    log.produce(140);
+
+    log.change_ranged(cursor, [Change::Take(log.plan("ann", &Vec::from_iter(0..135)))]);
+    for _repeated in 0..2 {
+        log.change(
+            cursor,
+            [(0, 1, Accept), (2, 2, Reject), (3, 5, release)]
+                .map(|(first, last, verdict)| acknowledge("ann", first, last, verdict)),
+        );
+    }
+    log.now_ms += 50;
+    log.change(cursor, [acknowledge("bob", 6, 6, Accept), acknowledge("ann", 6, 7, Renew)]);
+    log.now_ms += 50;
+    log.change(cursor, [acknowledge("ann", 6, 8, Accept), acknowledge("ann", 7, 7, Accept)]);
+
+    let token = log.index;
+    log.change_ranged(cursor, [Change::Take(log.plan("bob", &[3, 4, 8, 9, 10, 135, 136]))]);
+    log.change(cursor, [Change::GiveBack(Named(Unsent { token, from: 136 })), acknowledge("bob", 4, 4, release)]);
+    log.commands([Command::Trim { before: 4 }]);
+    log.change(cursor, [acknowledge("bob", 0, 3, Reject), Change::Dismiss("bob".to_owned())]);
+    log.change_leader();
+    log.change(cursor, [Change::Recall, Change::Recall]);
+
+    let replace = |offset, rules| Change::Replace(Named(Replacement { start: Start { offset, ..BEGINNING }, rules }));
+    log.change(cursor, [replace(9, rules(7)), Change::Configure(Named(rules(8)))]);
+    log.change(cursor, [replace(20, rules(8)), replace(20, rules(8))]);
 }
