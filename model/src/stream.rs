@@ -45,8 +45,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use command::{
-    Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult, DeleteScope, Deletion,
-    IdRange, Outline, PositionRange, RangedTake, Reply, Start, StreamRefusal, Take, Terms, TrimStep, Unsent, When,
+    Acknowledge, Acknowledgement, Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult,
+    DeleteScope, Deletion, IdRange, Outline, PositionRange, RangedTake, Replacement, Reply, Start, StreamRefusal, Take,
+    Terms, TrimStep, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -67,8 +68,7 @@ pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
-pub use rules::{OrderedBy, Rules, RulesError};
-pub use share::{Acknowledge, Acknowledgement, Replacement, ShareRules};
+pub use rules::{OrderedBy, Rules, RulesError, ShareRules};
 pub use sizes::Block;
 pub use upgrade::Upgraded;
 pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};

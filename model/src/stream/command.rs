@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acknowledge, ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRefusal, Position, ReaderCommand, Receipt,
-    Replacement, Rules, StreamLimits,
+    ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRefusal, LeaseVerdict, Position, ReaderCommand, Receipt,
+    Rules, StreamLimits,
 };
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
@@ -205,6 +205,31 @@ pub struct Unsent {
     pub token: u64,
     /// The messages below this offset were sent.
     pub from: i64,
+}
+
+/// A consumer's verdicts, which succeed or fail together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acknowledge {
+    pub consumer: String,
+    /// The token of the take that follows in the same request. A repetition must not settle what that has delivered.
+    pub take_token: Option<u64>,
+    /// Ascending, without overlap.
+    pub ranges: Vec<Acknowledgement>,
+}
+
+/// A verdict on the offsets `first..=last`. A release has no delay, and a gap is accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acknowledgement {
+    pub first: i64,
+    pub last: i64,
+    pub verdict: LeaseVerdict,
+}
+
+/// A new start and new rules for a share group's cursor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    pub start: Start,
+    pub rules: Rules,
 }
 
 /// Deletes single records with regard to the named cursors.

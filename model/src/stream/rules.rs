@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Leases, ShareRules};
+use super::Leases;
 use crate::limits::NAME_BYTES_MAX;
 use crate::named::is_default;
 
@@ -29,6 +29,18 @@ pub struct Rules {
     /// Set, together with `leases`, for the cursor of a share group. From storage level 5 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub share: Option<Box<ShareRules>>,
+}
+
+/// The rules of a share group's cursor, besides its [`Leases`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareRules {
+    /// The Raft index at which the coordinator has created the group. It tells groups of one name apart.
+    pub group_index: u64,
+    /// The records of open and aborted transactions are delivered too.
+    pub reads_uncommitted: bool,
+    pub can_renew: bool,
+    /// A dead letter has the key and the value of its record.
+    pub letters_have_value: bool,
 }
 
 /// Which messages are delivered one at a time and in order: those that agree in this.

@@ -2,51 +2,15 @@
 //! A consumer holds a message until its lease ends. A released message stays pending without a consumer, and is due.
 //! Invariants: each consumer owns a message, so random names leave no trace; only a death costs a row per message.
 
-use serde::{Deserialize, Serialize};
-
 use super::cursor::Around;
 use super::owners::NOBODY;
-use super::{Cursor, Extent, Id, LeaseVerdict, LeasedRange, Position, Rules, Start, StreamRefusal, Unsent};
+use super::{
+    Acknowledge, Acknowledgement, Cursor, Extent, Id, LeaseVerdict, LeasedRange, Position, Replacement, ShareRules,
+    StreamRefusal, Unsent,
+};
 use crate::cursor::ackset::AckSetRefusal;
 use crate::limits;
 use crate::planted::{self, Bug};
-
-/// The rules of a share group's cursor, besides its [`super::Leases`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShareRules {
-    /// The Raft index at which the coordinator has created the group. It tells groups of one name apart.
-    pub group_index: u64,
-    /// The records of open and aborted transactions are delivered too.
-    pub reads_uncommitted: bool,
-    pub can_renew: bool,
-    /// A dead letter has the key and the value of its record.
-    pub letters_have_value: bool,
-}
-
-/// A consumer's verdicts, which succeed or fail together.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acknowledge {
-    pub consumer: String,
-    /// The token of the take that follows in the same request. A repetition must not settle what that has delivered.
-    pub take_token: Option<u64>,
-    /// Ascending, without overlap.
-    pub ranges: Vec<Acknowledgement>,
-}
-
-/// A verdict on the offsets `first..=last`. A release has no delay, and a gap is accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acknowledgement {
-    pub first: i64,
-    pub last: i64,
-    pub verdict: LeaseVerdict,
-}
-
-/// A new start and new rules for a share group's cursor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replacement {
-    pub start: Start,
-    pub rules: Rules,
-}
 
 impl Cursor {
     pub fn share(&self) -> Option<&ShareRules> {
