@@ -1,6 +1,6 @@
 //! Server-side assignors (KIP-848): pure functions from subscriptions and current owners to a target assignment.
-//! Invariants: every partition of a subscribed topic goes to exactly one subscriber; `uniform` moves a partition
-//! only to balance the load.
+//! Invariants: every partition of a subscribed topic goes to a subscriber, and only `simple` gives it to several;
+//! `uniform` and `simple` move a partition only to balance the load.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,8 @@ pub enum Assignor {
     Uniform,
     /// A contiguous range of each topic; topics with equal partition counts and subscribers get the same ranges.
     Range,
+    /// Of share groups, and of no other: like `Uniform`, and a member that is left without a partition shares one.
+    Simple,
 }
 
 /// The input of an assignor.
@@ -39,7 +41,7 @@ pub struct Case<'a> {
 pub type Assignment = BTreeMap<String, BTreeSet<Spot>>;
 
 impl Assignor {
-    /// The assignor with this name on the wire.
+    /// The assignor that a consumer asks for by this name.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Assignor::Uniform),
@@ -53,6 +55,7 @@ impl Assignor {
         match self {
             Assignor::Uniform => "uniform",
             Assignor::Range => "range",
+            Assignor::Simple => "simple",
         }
     }
 
@@ -61,6 +64,7 @@ impl Assignor {
         match self {
             Assignor::Uniform => uniform(case, before),
             Assignor::Range => range(case),
+            Assignor::Simple => simple(case, before),
         }
     }
 }
@@ -193,6 +197,40 @@ fn uniform(case: &Case<'_>, before: &Assignment) -> Assignment {
     }
     loads.balance();
     loads.members.into_iter().map(|member| (member.id.to_owned(), member.has)).collect()
+}
+
+fn simple(case: &Case<'_>, before: &Assignment) -> Assignment {
+    let mut assignment = uniform(case, before);
+    // By partition, the members that read it besides the one that `uniform` has chosen.
+    let mut sharers: BTreeMap<Spot, usize> = case.spots().map(|spot| (spot, 0)).collect();
+    let mut idle = Vec::new();
+    for ((id, spots), topics) in assignment.iter_mut().zip(case.members.values()) {
+        if spots.is_empty() {
+            let is_wanted = |spot: &Spot| topics.contains(&spot.topic) && sharers.contains_key(spot);
+            let kept = before.get(id).into_iter().flatten().copied().find(is_wanted);
+            if let Some(spot) = kept {
+                *sharers.entry(spot).or_default() += 1;
+            }
+            idle.push((kept, *topics, spots));
+        }
+    }
+
+    // Those that have kept nothing come first, since they may fill a gap without a move.
+    idle.sort_by_key(|(kept, ..)| kept.is_some());
+    for (kept, topics, spots) in idle {
+        if let Some(count) = kept.and_then(|spot| sharers.get_mut(&spot)) {
+            *count -= 1;
+        }
+        let of_topic = |topic: &TopicId| {
+            let spot = |partition| Spot { topic: *topic, partition: PartitionIndex(partition) };
+            sharers.range(spot(0)..=spot(i32::MAX))
+        };
+        let least = topics.iter().flat_map(of_topic).min_by_key(|(spot, count)| (**count, Some(**spot) != kept));
+        let Some((&spot, _)) = least else { continue };
+        *sharers.entry(spot).or_default() += 1;
+        spots.insert(spot);
+    }
+    assignment
 }
 
 #[cfg(test)]

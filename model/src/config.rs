@@ -6,6 +6,7 @@ mod broker;
 mod group;
 mod hints;
 mod own;
+pub mod share;
 mod topic;
 mod transactions;
 
@@ -13,6 +14,7 @@ pub use broker::{BROKER_KEYS, TRANSACTION_TIMEOUT_MAX};
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
 pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
 pub use own::{OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
+use share::SHARE_KEYS;
 pub use topic::{REDIS_VALUE, TOPIC_KEYS};
 use transactions::TRANSACTION_KEYS;
 pub use transactions::{LATE_END_GUARD, TRANSACTIONAL_ID_EXPIRATION};
@@ -134,20 +136,24 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
 
 /// The broker key of this name. A hint may be set for one listener, as `listener.name.<listener>.<key>` (KIP-103).
 pub fn broker_key(name: &str) -> Option<&'static Key> {
-    find(BROKER_KEYS, name).or_else(|| find(OWN_KEYS, name)).or_else(|| find(TRANSACTION_KEYS, name)).or_else(|| {
+    find(BROKER_KEYS, name).or_else(|| find(OWN_KEYS, name)).or_else(|| level5_broker_key(name)).or_else(|| {
         let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         find(BROKER_HINTS, of_listener.map_or(name, |(_listener, key)| key))
     })
 }
 
+fn level5_broker_key(name: &str) -> Option<&'static Key> {
+    find(TRANSACTION_KEYS, name).or_else(|| find(SHARE_KEYS, name))
+}
+
 /// The broker keys of all tables.
 pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
-    [BROKER_KEYS, BROKER_HINTS, OWN_KEYS, TRANSACTION_KEYS].into_iter().flatten()
+    [BROKER_KEYS, BROKER_HINTS, OWN_KEYS, SHARE_KEYS, TRANSACTION_KEYS].into_iter().flatten()
 }
 
 /// Whether the stored value of a broker key can take effect. A build that did not know the key has stored [`HIDDEN`].
 pub fn is_usable(name: &str, value: &str) -> bool {
-    find(TRANSACTION_KEYS, name).is_none_or(|key| key.check(value).is_ok())
+    level5_broker_key(name).is_none_or(|key| value != HIDDEN && key.check(value).is_ok())
 }
 
 /// Pairs of Kafka's name for a broker key and the name in the image, which nodes of every build know.
@@ -181,7 +187,7 @@ impl Key {
 
     /// The storage level below which apply takes a broker key for an unknown name, if the key came after level 3.
     pub fn checked_from(&self) -> Option<Level> {
-        if self.is_own() { Some(Level::V4) } else { find(TRANSACTION_KEYS, self.name).map(|_| Level::V5) }
+        if self.is_own() { Some(Level::V4) } else { level5_broker_key(self.name).map(|_| Level::V5) }
     }
 
     /// Whether a value is kept and shown without having an effect.
@@ -270,9 +276,16 @@ mod tests {
 
     #[test]
     fn every_default_is_legal_and_every_name_is_there_once() {
-        for table in
-            [TOPIC_KEYS, BROKER_KEYS, BROKER_HINTS, OWN_KEYS, TRANSACTION_KEYS, GROUP_KEYS, CLIENT_METRICS_KEYS]
-        {
+        for table in [
+            TOPIC_KEYS,
+            BROKER_KEYS,
+            BROKER_HINTS,
+            OWN_KEYS,
+            SHARE_KEYS,
+            TRANSACTION_KEYS,
+            GROUP_KEYS,
+            CLIENT_METRICS_KEYS,
+        ] {
             assert!(table.is_sorted_by(|a, b| a.name < b.name), "sorted, no name twice");
             for key in table {
                 let changeable = Key { support: Support::Honoured, ..*key };

@@ -13,6 +13,7 @@ pub mod migration;
 pub mod offsets;
 mod rebalance;
 mod sections;
+pub mod share;
 pub mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ pub use join::Join;
 pub use migration::{ClassicSide, Embedded, Migration};
 pub use offsets::{Commit, Offset, Retention};
 pub use sections::Sections;
+use share::{ShareCommand, ShareGroup, ShareSummary};
 use transaction::{Changed, TransactionCode, TransactionCommand};
 
 use crate::apply::At;
@@ -56,7 +58,7 @@ pub enum Command {
     Expire(Who),
     /// Kafka's OffsetCommit.
     Commit(Commit),
-    /// Kafka's DeleteGroups, of one group.
+    /// Kafka's DeleteGroups, of one group. A share group stays, marked as being deleted, until its cursors are closed.
     DeleteGroup(String),
     /// Kafka's OffsetDelete (KIP-496): one result per partition.
     DeleteOffsets {
@@ -66,11 +68,11 @@ pub enum Command {
     },
     /// Deletes expired offsets (KIP-211), and groups without members and offsets.
     ExpireOffsets(Retention),
-    /// Deletes the offsets of deleted topics.
+    /// Deletes the offsets of deleted topics, and what share groups know of them.
     ForgetTopics(Vec<TopicId>),
     /// A ConsumerGroupHeartbeat that changes the group's state.
     Beat(Beat),
-    /// Updates the subscribed topics of a consumer-protocol group after the cluster's topics changed.
+    /// Updates the subscribed topics of a consumer-protocol or share group after the cluster's topics changed.
     Refresh {
         group: String,
         /// All topics that its members subscribe to, with their partitions.
@@ -84,6 +86,10 @@ pub enum Command {
     Bound(Bounds),
     /// Kafka's transactions, and the offsets that they commit.
     Transaction(Named<TransactionCommand>),
+    /// A ShareGroupHeartbeat that changes the group's state.
+    ShareBeat(Beat),
+    /// Any other change of a share group.
+    Share(Named<ShareCommand>),
 }
 
 /// One rebalance of one group: a timer that comes late finds another generation and changes nothing.
@@ -125,12 +131,14 @@ pub enum Reply {
     Each(Vec<Result<(), Code>>),
     /// Of ExpireOffsets and ForgetTopics: the number of deleted offsets.
     Forgotten(u64),
-    /// Of Beat.
+    /// Of Beat and ShareBeat.
     Beaten(Result<Beaten, Code>),
     /// Of a change of a transactional id.
     Transaction(Result<Changed, TransactionCode>),
     /// Of offsets in a transaction.
     Pending(Result<(), TransactionCode>),
+    /// Of Share.
+    Share(Result<ShareSummary, Code>),
 }
 
 /// The Kafka error codes a group can refuse with.
@@ -184,13 +192,15 @@ pub struct Group {
     pub offsets: BTreeMap<Spot, Offset>,
 }
 
-/// The protocol of a group. An empty group takes the protocol of the next member that joins.
+/// The protocol of a group. An empty classic or consumer group takes the protocol of the next member that joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// JoinGroup and SyncGroup: a member assigns.
     Classic(Classic),
     /// ConsumerGroupHeartbeat (KIP-848): the coordinator assigns.
     Consumer(Consumer),
+    /// ShareGroupHeartbeat (KIP-932): members read the same partitions.
+    Share(ShareGroup),
 }
 
 impl Default for Kind {
@@ -205,6 +215,7 @@ impl Kind {
         match self {
             Kind::Classic(_) => "classic",
             Kind::Consumer(_) => "consumer",
+            Kind::Share(_) => "share",
         }
     }
 
@@ -213,13 +224,16 @@ impl Kind {
         match self {
             Kind::Classic(group) => group.state(),
             Kind::Consumer(group) => group.state(),
+            Kind::Share(group) => group.state_name(),
         }
     }
 
     fn is_empty(&self) -> bool {
         match self {
             Kind::Classic(classic) => classic.members.is_empty(),
-            Kind::Consumer(consumer) => consumer.members.is_empty(),
+            Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
+                consumer.members.is_empty()
+            }
         }
     }
 }
@@ -233,16 +247,28 @@ impl Group {
     pub fn classic(&self) -> Option<&Classic> {
         match &self.kind {
             Kind::Classic(classic) => Some(classic),
-            Kind::Consumer(_) => None,
+            Kind::Consumer(_) | Kind::Share(_) => None,
         }
     }
 
     /// Its members, if they speak the consumer protocol.
     pub fn consumer(&self) -> Option<&Consumer> {
         match &self.kind {
-            Kind::Classic(_) => None,
+            Kind::Classic(_) | Kind::Share(_) => None,
             Kind::Consumer(consumer) => Some(consumer),
         }
+    }
+
+    pub fn share(&self) -> Option<&ShareGroup> {
+        match &self.kind {
+            Kind::Classic(_) | Kind::Consumer(_) => None,
+            Kind::Share(group) => Some(group),
+        }
+    }
+
+    /// Its members, if the coordinator assigns their partitions: in a consumer-protocol group or a share group.
+    pub fn server_assigned(&self) -> Option<&Consumer> {
+        self.consumer().or_else(|| Some(&self.share()?.membership))
     }
 }
 
@@ -268,7 +294,7 @@ impl CoordinatorMachine {
             Command::Leave { group, members } => Reply::Each(
                 members.into_iter().map(|who| self.leave(at, &Who { group: group.clone(), ..who })).collect(),
             ),
-            Command::Expire(who) => Reply::Done(self.leave(at, &who)),
+            Command::Expire(who) => Reply::Done(self.expire(at, &who)),
             Command::Commit(commit) => Reply::Done(self.commit(at, commit)),
             Command::DeleteGroup(group) => Reply::Done(self.delete_group(&group)),
             Command::DeleteOffsets { group, spots } => Reply::Each(self.delete_offsets(&group, &spots)),
@@ -282,6 +308,8 @@ impl CoordinatorMachine {
                 Reply::Done(Ok(()))
             }
             Command::Transaction(Named(command)) => self.apply_transaction(at, command),
+            Command::ShareBeat(beat) => Reply::Beaten(self.share_beat(at, beat)),
+            Command::Share(Named(command)) => Reply::Share(self.change_share_group(at, command)),
         }
     }
 
@@ -312,7 +340,17 @@ impl CoordinatorMachine {
         match self.members(&sync.who.group)? {
             Kind::Classic(group) => group.sync(at, sync),
             Kind::Consumer(group) => group.synced(&sync),
+            Kind::Share(_) => Err(Code::UnknownMemberId),
         }
+    }
+
+    fn expire(&mut self, at: At, who: &Who) -> Result<(), Code> {
+        if let Kind::Share(ShareGroup { membership, .. }) = self.members(&who.group)? {
+            let member = membership.named(who)?;
+            membership.remove(at, &member);
+            return Ok(());
+        }
+        self.leave(at, who)
     }
 
     fn leave(&mut self, at: At, who: &Who) -> Result<(), Code> {
@@ -326,6 +364,7 @@ impl CoordinatorMachine {
                 let member = group.named(who)?;
                 group.remove(at, &member);
             }
+            Kind::Share(_) => return Err(Code::UnknownMemberId),
         }
         kind.downgrade_if_due(at);
         Ok(())
@@ -337,7 +376,7 @@ impl CoordinatorMachine {
         let id = beat.who.group.clone();
         let (joins, has_room) = (beat.who.generation == consumer::JOINS, self.has_room(&id));
         match self.groups.get_mut(&id) {
-            Some(Group { kind: kind @ Kind::Consumer(_), .. }) => kind.beat(at, beat),
+            Some(Group { kind: kind @ (Kind::Consumer(_) | Kind::Share(_)), .. }) => kind.beat(at, beat),
             Some(Group { kind: Kind::Classic(group), .. }) if !group.members.is_empty() => {
                 let mut taken = Consumer::of(group, &beat).ok_or(Code::GroupIdNotFound)?;
                 // The group may have been downgraded when this member was expelled: the member must rejoin.
@@ -364,7 +403,7 @@ impl CoordinatorMachine {
         members: Vec<(String, BTreeSet<TopicId>)>,
     ) -> Result<(), Code> {
         match self.groups.get_mut(id).map(|group| &mut group.kind) {
-            Some(Kind::Consumer(group)) => {
+            Some(Kind::Consumer(group) | Kind::Share(ShareGroup { membership: group, .. })) => {
                 group.refresh(topics, members);
                 Ok(())
             }
@@ -382,7 +421,7 @@ impl CoordinatorMachine {
                 group.rebalance(at);
                 Ok(())
             }
-            Some(Group { kind: Kind::Consumer(group), .. }) => {
+            Some(Group { kind: Kind::Consumer(group) | Kind::Share(ShareGroup { membership: group, .. }), .. }) => {
                 group.retarget();
                 Ok(())
             }
@@ -390,9 +429,13 @@ impl CoordinatorMachine {
     }
 
     fn delete_group(&mut self, id: &str) -> Result<(), Code> {
-        match self.groups.get(id) {
+        match self.groups.get_mut(id) {
             None => Err(Code::GroupIdNotFound),
             Some(group) if !group.is_empty() => Err(Code::NonEmptyGroup),
+            Some(Group { kind: Kind::Share(group), .. }) => {
+                group.state.0.is_deleting = true;
+                Ok(())
+            }
             Some(group) => {
                 let gone = group.weight();
                 self.forget(gone);

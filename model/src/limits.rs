@@ -44,6 +44,8 @@ pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of a group id, member id or instance id. Kafka limits only `group.instance.id`, to 249. A consumer-protocol
 /// group stores a member's id once for each of its partitions.
 pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+/// Topics that one share group reads. Apply reads this, so it never changes.
+pub const SHARE_GROUP_TOPICS_MAX: usize = 4_096;
 /// Transactional ids of one shard, each of up to [`GROUP_ID_BYTES_MAX`] bytes. Flink takes one per checkpoint.
 pub const TRANSACTIONAL_IDS_PER_SHARD: usize = 50_000;
 /// Partitions and groups of one transaction. Each gets a marker.

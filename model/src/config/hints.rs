@@ -8,7 +8,7 @@ use super::Support::{Kept, Only, ReadOnly};
 use super::{Key, Kind, MAX_I32, Rule, key};
 
 pub(super) const ASSIGNS_AT_ONCE: &str = "a group is assigned anew as soon as it changes.";
-pub(super) const NO_SUCH_GROUPS: &str = "there are no share groups and no Streams groups.";
+pub(super) const NO_SUCH_GROUPS: &str = "there are no Streams groups.";
 const CLEANER: &str =
     "storage.compaction_memory and storage.compaction_bytes_per_second in a node's config file tune compaction.";
 const CONNECTIONS: &str = "limits.connections_max in a node's config file limits connections.";
@@ -62,7 +62,7 @@ pub const BROKER_HINTS: &[Key] = &[
     valued("group.consumer.min.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), UNBOUNDED),
     valued("group.consumer.min.session.timeout.ms", Int, "45000", Range(1, MAX_I32), UNBOUNDED),
     valued("group.coordinator.cached.buffer.max.bytes", Int, "1048588", Range(524_288, MAX_I32), THREADS),
-    valued("group.share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), NO_SUCH_GROUPS),
+    valued("group.share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), ASSIGNS_AT_ONCE),
     valued("group.streams.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), NO_SUCH_GROUPS),
     hint("listener.security.protocol.map", String, Any, SECURITY),
     valued("log.cleaner.backoff.ms", Long, "15000", Range(0, i64::MAX), CLEANER),
@@ -104,7 +104,7 @@ pub const BROKER_HINTS: &[Key] = &[
     valued("sasl.login.refresh.window.factor", Double, "0.8", Any, SECURITY),
     valued("sasl.login.refresh.window.jitter", Double, "0.05", Any, SECURITY),
     hint("sasl.mechanism.inter.broker.protocol", String, Any, SECURITY),
-    valued("share.coordinator.cached.buffer.max.bytes", Int, "1048588", Range(524_288, MAX_I32), NO_SUCH_GROUPS),
+    valued("share.coordinator.cached.buffer.max.bytes", Int, "1048588", Range(524_288, MAX_I32), THREADS),
     hint("ssl.cipher.suites", List, Any, SECURITY),
     hint("ssl.client.auth", String, OneOf(&["required", "requested", "none"]), SECURITY),
     hint("ssl.enabled.protocols", List, Any, SECURITY),

@@ -4,6 +4,7 @@ use super::Key;
 use super::Kind::{Boolean, Double, Int, List, Long, String};
 use super::Rule::{Any, Fraction, OneOf, Range};
 use super::Support::{Honoured, Kept, Only};
+use super::share::TAKES_DEAD_LETTERS;
 
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not implemented yet.";
@@ -70,6 +71,15 @@ pub const TOPIC_KEYS: &[Key] = &[
         support: Honoured,
         broker_name: "log.cleaner.delete.retention.ms",
         doc: "How long tombstones of a compacted topic are kept, ms.",
+    },
+    Key {
+        name: TAKES_DEAD_LETTERS,
+        kind: Boolean,
+        default: Some("false"),
+        rule: Any,
+        support: Honoured,
+        broker_name: "",
+        doc: "Whether share groups may send their dead letters to this topic.",
     },
     Key {
         name: "file.delete.delay.ms",

@@ -36,8 +36,11 @@ pub const STORAGE_VERSION: Feature =
 /// The protocol of transactions: from 2 on, clients take a new epoch from each end (KIP-890). It is 0 below storage
 /// level 5. Flotilla serves both protocols at every level of the feature.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min: 0, max: 2, founded: 2 };
+/// Share groups (KIP-932); from 2 on with dead letters (KIP-1191). It is 0 below storage level 5.
+pub const SHARE_VERSION: Feature = Feature { name: "share.version", min: 0, max: 2, founded: 2 };
 /// What is reported. Apply never reads this table, since it grows with the build.
-pub const FEATURES: [Feature; 4] = [GROUP_VERSION, METADATA_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
+pub const FEATURES: [Feature; 5] =
+    [GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
 
 /// The levels that were set, by feature name.
 pub type Levels = BTreeMap<String, i16>;
@@ -80,7 +83,7 @@ impl UpdateFeatures {
 
 impl Settings {
     fn feature(&self, feature: Feature) -> i16 {
-        if feature == TRANSACTION_VERSION && !self.has(Level::V5) {
+        if [SHARE_VERSION, TRANSACTION_VERSION].contains(&feature) && !self.has(Level::V5) {
             return 0;
         }
         self.features.get(feature.name).copied().unwrap_or(feature.founded)
@@ -137,7 +140,7 @@ impl Image {
             known.push(STORAGE_VERSION);
         }
         if self.settings.has(Level::V5) || (is_upgrade && update.storage_version() >= Some(Level::V5.number())) {
-            known.push(TRANSACTION_VERSION);
+            known.extend([SHARE_VERSION, TRANSACTION_VERSION]);
         }
 
         let results: Vec<_> = update.updates.iter().map(|update| self.check_feature(update, &known)).collect();

@@ -76,6 +76,7 @@ impl CoordinatorMachine {
         let group = match self.kind(who) {
             Ok(Kind::Classic(group)) => group,
             Ok(Kind::Consumer(group)) => return Some(group.joined(who)),
+            Ok(Kind::Share(_)) => return Some(Err(Code::UnknownMemberId)),
             Err(code) => return Some(Err(code)),
         };
         let member = match group.named(who) {
@@ -94,6 +95,7 @@ impl CoordinatorMachine {
         let group = match self.kind(who) {
             Ok(Kind::Classic(group)) => group,
             Ok(Kind::Consumer(group)) => return Some(group.share(who)),
+            Ok(Kind::Share(_)) => return Some(Err(Code::UnknownMemberId)),
             Err(code) => return Some(Err(code)),
         };
         let member = match group.current(who) {
@@ -117,6 +119,7 @@ impl CoordinatorMachine {
         let group = match self.kind(who)? {
             Kind::Classic(group) => group,
             Kind::Consumer(group) => return group.classic_heartbeat(who),
+            Kind::Share(_) => return Err(Code::UnknownMemberId),
         };
         group.current(who)?;
         match group.phase {

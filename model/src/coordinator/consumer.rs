@@ -309,13 +309,23 @@ impl Consumer {
         self.topics = std::mem::take(&mut self.topics).into_iter().filter(|(topic, _)| subscribed(topic)).collect();
         let members = self.members.iter().map(|(id, member)| (id.as_str(), &member.subscription.topics)).collect();
         let case = Case { members, topics: &self.topics, owners: &self.owners };
-        self.target = self.assignor().assign(&case, &self.target);
+        let assignor = self.assignor();
+        self.target = assignor.assign(&case, &self.target);
+        // Members that share partitions wait for no revocation.
+        if assignor == Assignor::Simple {
+            for (id, member) in &mut self.members {
+                member.assigned = self.target.get(id).cloned().unwrap_or_default();
+            }
+        }
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    /// The assignor that most members ask for; `uniform` if no member asks for any.
+    /// The assignor that most members ask for; `uniform` if no member asks for any. In a share group, `simple`.
     pub fn assignor(&self) -> Assignor {
         let asked = self.members.values().filter_map(|member| member.subscription.assignor);
+        if asked.clone().any(|assignor| assignor == Assignor::Simple) {
+            return Assignor::Simple;
+        }
         let ranges = asked.clone().filter(|assignor| *assignor == Assignor::Range).count();
         if ranges * 2 > asked.count() { Assignor::Range } else { Assignor::Uniform }
     }
@@ -345,7 +355,8 @@ impl Consumer {
         for spot in member.assigned.iter().chain(&member.revoking) {
             self.owners.remove(spot);
         }
-        for spot in next.assigned.iter().chain(&next.revoking) {
+        let owns = member.subscription.assignor != Some(Assignor::Simple);
+        for spot in next.assigned.iter().chain(&next.revoking).filter(|_| owns) {
             let before = self.owners.insert(*spot, id.to_owned());
             let alone = before.is_none() || planted::is(Bug::OwnerNotAwaited);
             check!(alone, PartitionOwnedOnce, "{spot:?} of {before:?} given to {id}");

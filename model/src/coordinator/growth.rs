@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::share::{ShareChange, ShareCommand};
 use super::transaction::{TransactionCode, TransactionCommand};
 use super::{
     Beat, Classic, Code, Command, Commit, Consumer, ConsumerMember, CoordinatorMachine, Group, Join, Kind, Member,
@@ -45,7 +46,9 @@ impl CoordinatorMachine {
         match command {
             Command::Commit(commit) => self.check_ids(&commit.who, false)?,
             Command::Join(join) => self.check_ids(&join.who, join.is_new)?,
-            Command::Beat(beat) => self.check_ids(&beat.who, beat.who.generation == consumer::JOINS)?,
+            Command::Beat(beat) | Command::ShareBeat(beat) => {
+                self.check_ids(&beat.who, beat.who.generation == consumer::JOINS)?;
+            }
             Command::Transaction(Named(TransactionCommand::CommitOffsets(pending))) => {
                 self.check_ids(&pending.commit.who, false)?;
             }
@@ -95,13 +98,18 @@ impl CoordinatorMachine {
         match command {
             Command::Commit(commit) => self.commit_growth(commit),
             Command::Join(join) => self.join_growth(join),
-            Command::Beat(beat) => self.beat_growth(beat),
+            Command::Beat(beat) | Command::ShareBeat(beat) => self.beat_growth(beat),
+            Command::Share(Named(ShareCommand { group, change })) => match change {
+                ShareChange::Create => self.group_growth(group),
+                ShareChange::RecordTopic(_) => FRAME_BYTES,
+                ShareChange::ForgetTopic(_) | ShareChange::EndDeletion { .. } => 0,
+            },
             Command::Sync(sync) => {
                 let spots = |spots: &Option<BTreeSet<Spot>>| spots.as_ref().map_or(0, BTreeSet::len) * SPOT_BYTES;
                 sync.assignments.iter().map(|part| part.bytes.len() + spots(&part.spots)).sum()
             }
             Command::Refresh { group, topics, members } => {
-                let Some(consumer) = self.group(group).and_then(Group::consumer) else { return 0 };
+                let Some(consumer) = self.group(group).and_then(Group::server_assigned) else { return 0 };
                 let subscribed = |(id, topics): &(String, BTreeSet<TopicId>)| {
                     let known = consumer.members.get(id).map_or(0, |member| member.subscription.topics.len());
                     topics.len().saturating_sub(known) * size_of::<TopicId>()
@@ -182,7 +190,7 @@ impl CoordinatorMachine {
         }
         let nobody = Consumer::default();
         let group = self.group(&beat.who.group);
-        let consumer = group.and_then(Group::consumer).unwrap_or(&nobody);
+        let consumer = group.and_then(Group::server_assigned).unwrap_or(&nobody);
         let known = consumer.members.get(&beat.who.member);
         let said = known.map_or(0, |member| stored(&member.subscription));
         let says = beat.subscription.as_ref().map_or(0, stored);
@@ -214,6 +222,8 @@ impl Kind {
         match self {
             Kind::Classic(group) => group.stored_bytes(),
             Kind::Consumer(group) => group.stored_bytes(),
+            // The frames of the membership leave room for the index, and for the partition that a member shares.
+            Kind::Share(group) => group.membership.stored_bytes() + group.state().topics.len() * FRAME_BYTES,
         }
     }
 }
@@ -291,7 +301,8 @@ impl Command {
             Command::Join(Join { who, .. }) | Command::Expire(who) => Some(&who.group),
             Command::Sync(sync) => Some(&sync.who.group),
             Command::Commit(commit) => Some(&commit.who.group),
-            Command::Beat(beat) => Some(&beat.who.group),
+            Command::Beat(beat) | Command::ShareBeat(beat) => Some(&beat.who.group),
+            Command::Share(Named(command)) => Some(&command.group),
             Command::EndJoin(turn) | Command::EndSync(turn) => Some(&turn.group),
             Command::Leave { group, .. } | Command::DeleteOffsets { group, .. } | Command::Refresh { group, .. } => {
                 Some(group)

@@ -36,6 +36,7 @@ impl CoordinatorMachine {
         let has_room = self.has_room(&id);
         match self.groups.get_mut(&id) {
             Some(Group { kind: Kind::Classic(group), .. }) => group.join(at, join),
+            Some(Group { kind: Kind::Share(_), .. }) => Err(Code::InconsistentGroupProtocol),
             Some(Group { kind, .. }) if !kind.is_empty() => kind.join(at, join),
             _ if !join.is_new => Err(Code::UnknownMemberId),
             _ if !has_room => Err(Code::GroupMaxSizeReached),

@@ -113,7 +113,8 @@ impl CoordinatorMachine {
     }
 
     pub(super) fn delete_offsets(&mut self, id: &str, spots: &[(Spot, String)]) -> Vec<Result<(), Code>> {
-        let Some(group) = self.groups.get_mut(id) else { return vec![Err(Code::GroupIdNotFound); spots.len()] };
+        let group = self.groups.get_mut(id).filter(|group| group.share().is_none());
+        let Some(group) = group else { return vec![Err(Code::GroupIdNotFound); spots.len()] };
         let refusal = |spot: &Spot, name: &str| match group.subscribes(spot, name) {
             Some(true) => Some(Code::GroupSubscribedToTopic),
             Some(false) => None,
@@ -153,17 +154,23 @@ impl CoordinatorMachine {
         })
     }
 
-    /// The topics that have committed or pending offsets.
+    /// The topics that have committed or pending offsets, or that a share group reads.
     pub fn topics(&self) -> BTreeSet<TopicId> {
         let committed = self.groups.values().flat_map(|group| group.offsets.keys().copied());
         let pending = self.sections.pending.groups().flat_map(|id| self.unstable_offsets(id));
-        committed.chain(pending).map(|spot| spot.topic).collect()
+        committed.chain(pending).map(|spot| spot.topic).chain(self.shared_topics()).collect()
     }
 
     pub(super) fn forget_topics(&mut self, topics: &[TopicId]) -> u64 {
         let pending: Vec<String> = self.sections.pending.groups().cloned().collect();
         for id in pending {
             self.drop_pending(&id, |spot| topics.contains(&spot.topic));
+        }
+
+        for group in self.groups.values_mut() {
+            if let Kind::Share(group) = &mut group.kind {
+                group.state.0.topics.retain(|topic| !topics.contains(&topic.id));
+            }
         }
 
         let of_these = |spot: &Spot, _: &mut Offset| topics.contains(&spot.topic);
@@ -184,10 +191,10 @@ impl Group {
     }
 
     fn may_commit(&self, who: &Who) -> Result<(), Code> {
-        if who.is_outside() {
-            return if self.is_empty() { Ok(()) } else { Err(Code::UnknownMemberId) };
-        }
         match &self.kind {
+            Kind::Share(_) => Err(Code::GroupIdNotFound),
+            _ if who.is_outside() && self.is_empty() => Ok(()),
+            _ if who.is_outside() => Err(Code::UnknownMemberId),
             _ if planted::is(Bug::ZombieCommit) => Ok(()),
             Kind::Classic(group) => {
                 group.current(who)?;
@@ -207,13 +214,17 @@ impl Group {
     fn subscribes(&self, spot: &Spot, name: &str) -> Option<bool> {
         match &self.kind {
             Kind::Classic(group) if group.protocol_type.as_deref() == Some("consumer") => Some(group.subscribes(name)),
-            Kind::Classic(_) => None,
+            Kind::Classic(_) | Kind::Share(_) => None,
             Kind::Consumer(group) => Some(group.topics.contains_key(&spot.topic)),
         }
     }
 
-    /// Whether the group has no offsets and has been empty for the retention time.
+    /// Whether the group has no offsets and has been empty for the retention time. A share group is over only if
+    /// its deletion was interrupted; the partitions' leaders then close the cursors that are left.
     fn is_over(&self, now_ms: i64, retention_ms: i64) -> bool {
+        if let Some(group) = self.share() {
+            return group.state().is_deleting;
+        }
         let idle = self.is_empty() && self.offsets.is_empty();
         idle && now_ms.saturating_sub(self.since_ms()) >= retention_ms
     }
@@ -223,6 +234,7 @@ impl Group {
         match &self.kind {
             Kind::Classic(group) => group.since_ms,
             Kind::Consumer(group) => group.since_ms,
+            Kind::Share(group) => group.membership.since_ms,
         }
     }
 

@@ -16,6 +16,9 @@ pub struct Sections {
     pub(super) transactions: BTreeMap<String, Transaction>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pending: PendingOffsets,
+    /// Rises with each new share group, and at least to the time of its creation.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) share_clock: u64,
 }
 
 impl CoordinatorMachine {

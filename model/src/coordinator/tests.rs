@@ -102,7 +102,7 @@ impl Run {
             Reply::Each(results) => results.into_iter().map(told).collect(),
             Reply::Forgotten(count) => vec![format!("{count} forgotten")],
             Reply::Beaten(result) => vec![format!("{result:?}")],
-            Reply::Transaction(_) | Reply::Pending(_) => panic!("{line} is no command of a transaction"),
+            Reply::Transaction(_) | Reply::Pending(_) | Reply::Share(_) => panic!("{line} has no such reply"),
         };
         trace.extend(self.show(group));
         trace

@@ -5,7 +5,7 @@
 
 use super::Level::{self, V1, V3, V4, V5};
 use crate::command::Tag;
-use crate::controller::features::TRANSACTION_VERSION;
+use crate::controller::features::{SHARE_VERSION, TRANSACTION_VERSION};
 use crate::controller::security::SecurityChange;
 use crate::controller::topology::{AppliesTo, Origin, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
@@ -39,8 +39,9 @@ impl Tag {
 impl controller::Command {
     pub fn level(&self) -> Level {
         match self {
-            // Below level 5 every build's apply refuses this feature, without naming the remedy.
+            // Below level 5 every build's apply refuses these features, without naming the remedy.
             Self::UpdateFeatures(update) if update.level_of(TRANSACTION_VERSION).is_some() => V5,
+            Self::UpdateFeatures(update) if update.level_of(SHARE_VERSION).is_some() => V5,
             Self::Found { .. }
             | Self::RegisterNode(_)
             | Self::UpdateNode(_)
@@ -205,6 +206,7 @@ impl coordinator::Command {
             | Self::Refresh { .. }
             | Self::Rebalance(_)
             | Self::Bound(_) => V1,
+            Self::ShareBeat(_) | Self::Share(_) => V5,
             Self::Transaction(command) => command.0.level(),
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod coordinator;
 mod lag;
 mod reset;
+mod share_members;
 mod transactions;
 mod trend;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::security::{Operation, Resource, Right};
 use model::controller::{Command as Control, CreateTopics, Image, NewTopic};
+use model::coordinator::share::ShareGroup;
 use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Group, Kind, Reply, Sync, Who};
 use model::{GroupId, NodeId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
@@ -33,6 +35,7 @@ pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, Jo
 pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
+pub use share_members::{ShareGroupError, ShareHeartbeat};
 pub use transactions::{InitProducer, NotAborted, ProducerCall, TransactionError, TransactionalProduce};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.
@@ -313,19 +316,24 @@ impl Guarded for JoinRequest {
     }
 }
 
-/// The response tells of the topics that a member names.
 impl Guarded for GroupHeartbeat {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        let mut rights = self.beat.who.rights(operation, image);
-        rights.extend(self.names.iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
-        rights
+        heartbeat_rights(self.beat.who.rights(operation, image), self.names.as_deref())
     }
+}
+
+/// The response to a heartbeat tells of the topics that the member names.
+fn heartbeat_rights<'a>(mut on_group: Vec<Right<'a>>, names: Option<&'a [String]>) -> Vec<Right<'a>> {
+    on_group.extend(names.into_iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
+    on_group
 }
 
 fn group_state(group: &Group) -> GroupState {
     let (generation, members) = match &group.kind {
         Kind::Classic(classic) => (classic.generation, classic.members.len()),
-        Kind::Consumer(consumer) => (consumer.epoch, consumer.members.len()),
+        Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
+            (consumer.epoch, consumer.members.len())
+        }
     };
     GroupState { state: group.kind.state().to_owned(), generation, members }
 }

@@ -142,6 +142,9 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Rebalance { group, dry_run } => {
             Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
         }
+        Question::ShareGroup(group, change) => {
+            Answered::ShareGroup(Report(groups.share_group_here(group, change.0).await.map_err(RemoteError::failed)?))
+        }
         Question::Transactions(question) => {
             Answered::Transactions(Report(groups.answer_transactions(question.0).await.map_err(RemoteError::failed)?))
         }

@@ -32,6 +32,7 @@ use storage::codec;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use self::beats::BeatKind;
 use self::markers::Outbox;
 use self::transactions::{Admitted, Transactions};
 use self::volatile::{Alarm, Alarms, Session, VolatileGroup, Waiting};
@@ -205,7 +206,8 @@ impl Coordinator {
                 }
                 let _gone = reply_to.send(answer.map_err(CoordinatorError::from));
             }
-            GroupRequest::Beat(beating, reply_to) => self.take_beat(beating, reply_to),
+            GroupRequest::Beat(beating, reply_to) => self.take_beat(BeatKind::Consumer, beating, reply_to),
+            GroupRequest::ShareBeat(beating, reply_to) => self.take_beat(BeatKind::Share, beating, reply_to),
             GroupRequest::Run(command @ Command::Commit(_), reply_to) if planted::is(Bug::CommitUncommitted) => {
                 let _gone = reply_to.send(Ok(Reply::Done(Ok(()))));
                 self.queue.push_back((command, After::Nothing));
@@ -408,7 +410,9 @@ impl GroupRequest {
             GroupRequest::Join(_, reply_to) => After::Join(Who::default(), reply_to).deny(why),
             GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
             GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
-            GroupRequest::Beat(_, reply_to) => After::Beat(Who::default(), reply_to, 0).deny(why),
+            GroupRequest::Beat(_, reply_to) | GroupRequest::ShareBeat(_, reply_to) => {
+                After::Beat(Who::default(), reply_to, 0).deny(why)
+            }
             GroupRequest::Run(_, reply_to) | GroupRequest::CommitOffsets { reply_to, .. } => {
                 After::Run(None, reply_to).deny(why)
             }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use model::assign::Spot;
 use model::controller::internal::CONSUMER_OFFSETS;
+use model::coordinator::share::ShareGroup;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
@@ -186,7 +187,7 @@ impl Groups {
                     }
                 }
             }
-            Kind::Consumer(consumer) => {
+            Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
                 for (id, member) in &consumer.members {
                     member.assigned.iter().for_each(|spot| visit(*spot, id));
                 }
@@ -336,7 +337,7 @@ fn members(group: &Group, rows: &[Row]) -> Vec<GroupMember> {
         Kind::Classic(classic) => {
             classic.members.iter().map(|(id, of)| member((id, &of.instance, &of.client_id, &of.client_host))).collect()
         }
-        Kind::Consumer(consumer) => {
+        Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
             consumer.members.iter().map(|(id, of)| member((id, &of.instance, &of.client_id, &of.client_host))).collect()
         }
     }

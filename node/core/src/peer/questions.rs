@@ -5,6 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 use model::coordinator::Code;
+use model::coordinator::share::{ShareChange, ShareSummary};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -106,6 +107,8 @@ pub enum Question {
     /// The state of the log of Redis' strings, which the receiver leads in this group.
     Strings(GroupId),
     Transactions(Named<TransactionQuestion>),
+    /// A share group that the receiver coordinates, after the change if there is one.
+    ShareGroup(String, Named<Option<ShareChange>>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -151,6 +154,8 @@ pub enum Answered {
     Clients(Report<Vec<ClientReport>>),
     Strings(Report<StringsState>),
     Transactions(Report<TransactionAnswer>),
+    /// The group, or its refusal.
+    ShareGroup(Report<Result<ShareSummary, Code>>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -329,6 +334,7 @@ impl Question {
             Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
             Self::Clients | Self::CloseClient { .. } => V18,
             Self::Strings(_) | Self::Transactions(_) => V18,
+            Self::ShareGroup(..) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

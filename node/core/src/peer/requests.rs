@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use model::assign::Spot;
+use model::coordinator::share::{ShareChange, ShareSummary};
 use model::coordinator::transaction::TransactionCode;
 use model::coordinator::{Code, Offset};
 use model::named::{Named, Report};
@@ -176,6 +177,10 @@ requests! {
     Rebalance { group: String, dry_run: bool } -> Result<Rebalanced, Code>, Changes within 5_000 ms {
         Question::Rebalance { group, dry_run };
         Answered::Rebalance(result) => result
+    }
+    ShareGroup { group: String, change: Option<ShareChange> } -> Result<ShareSummary, Code>, Changes within 5_000 ms {
+        Question::ShareGroup(group, Named(change));
+        Answered::ShareGroup(summary) => summary.0
     }
     ResetGroup { group: String, offsets: Vec<(Spot, Offset)> } -> (), Changes within 15_000 ms {
         Question::Tools(tools::Request::ResetGroup(group, offsets));

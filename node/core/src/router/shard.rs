@@ -68,7 +68,7 @@ pub struct JoinRequest {
     pub comes_again: bool,
 }
 
-/// A ConsumerGroupHeartbeat request. The actor resolves its subscription to topics.
+/// A ConsumerGroupHeartbeat or ShareGroupHeartbeat request. The actor resolves its subscription to topics.
 #[derive(Clone, Debug)]
 pub struct GroupHeartbeat {
     /// The heartbeat without subscription and topics. A joining member without an id gets one.
@@ -128,6 +128,8 @@ pub enum GroupRequest {
     Heartbeat(Who, ReplySender<()>),
     /// ConsumerGroupHeartbeat: answered with the member's id after the commit, or at once if it changes nothing.
     Beat(GroupHeartbeat, ReplySender<(String, Beaten)>),
+    /// ShareGroupHeartbeat: answered like `Beat`.
+    ShareBeat(GroupHeartbeat, ReplySender<(String, Beaten)>),
     /// Anything that is answered as soon as it is committed.
     Run(Command, ReplySender<Reply>),
     /// Answered when it is committed. It first waits a moment for the markers of the id's last transaction.

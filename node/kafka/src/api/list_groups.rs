@@ -32,7 +32,7 @@ pub(crate) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroups
 fn listed(id: &str, group: &Kind) -> ListedGroup {
     let protocol_type = match group {
         Kind::Classic(classic) => classic.protocol_type.clone().unwrap_or_default(),
-        Kind::Consumer(_) => "consumer".to_owned(),
+        Kind::Consumer(_) | Kind::Share(_) => group.name().to_owned(),
     };
     ListedGroup {
         group_id: id.to_owned().into(),

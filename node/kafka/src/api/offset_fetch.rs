@@ -118,7 +118,7 @@ fn may_read(group: Option<&Group>, asked: &OffsetFetchRequestGroup) -> Result<()
     let Some(member) = asked.member_id.as_ref().filter(|member| !member.is_empty()) else { return Ok(()) };
     let consumer = match group.map(|group| &group.kind) {
         Some(Kind::Consumer(consumer)) => consumer,
-        Some(Kind::Classic(_)) | None => return Ok(()),
+        Some(Kind::Classic(_) | Kind::Share(_)) | None => return Ok(()),
     };
     match consumer.members.get(member.as_str()) {
         None => Err(ErrorCode::UnknownMemberId),

@@ -1,10 +1,10 @@
-//! Heartbeats of the consumer protocol (KIP-848): answered at once when they change nothing, proposed when they do; and
-//! the time that a member has to give partitions up.
+//! Heartbeats of the consumer protocol (KIP-848) and of share groups: answered at once when they change nothing,
+//! proposed when they do; and the time that a member has to give partitions up.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::coordinator::consumer::JOINS;
-use model::coordinator::{Beat, Beaten, Code, Command, Group, Subscription, Who};
+use model::coordinator::{Beat, Beaten, Code, Command, Consumer, Group, Subscription, Who};
 use tokio::time::Instant;
 
 use super::subscriptions::{Lookup, compile};
@@ -13,17 +13,52 @@ use super::volatile::Alarm;
 use super::{After, Coordinator, uuid};
 use crate::router::shard::{CoordinatorError, GroupHeartbeat, ReplySender};
 
+/// The kind of group that a heartbeat is meant for.
+#[derive(Clone, Copy)]
+pub(super) enum BeatKind {
+    Consumer,
+    Share,
+}
+
+impl BeatKind {
+    fn members(self, group: &Group) -> Option<&Consumer> {
+        match self {
+            Self::Consumer => group.consumer(),
+            Self::Share => group.share().map(|group| &group.membership),
+        }
+    }
+
+    fn size_key(self) -> &'static str {
+        match self {
+            Self::Consumer => "group.consumer.max.size",
+            Self::Share => "group.share.max.size",
+        }
+    }
+
+    fn command(self, beat: Beat) -> Command {
+        match self {
+            Self::Consumer => Command::Beat(beat),
+            Self::Share => Command::ShareBeat(beat),
+        }
+    }
+}
+
 impl Coordinator {
     /// Resolves a heartbeat's subscription, and checks whether the heartbeat changes the group.
-    pub(super) fn take_beat(&mut self, beating: GroupHeartbeat, reply_to: ReplySender<(String, Beaten)>) {
+    pub(super) fn take_beat(
+        &mut self,
+        kind: BeatKind,
+        beating: GroupHeartbeat,
+        reply_to: ReplySender<(String, Beaten)>,
+    ) {
         let looked_up_in = self.context.image.borrow().version;
         let mut beat = match self.prepare(beating) {
             Ok(beat) => beat,
             Err(denied) => return drop(reply_to.send(Err(denied))),
         };
-        beat.members_max = u32::try_from(self.number("group.consumer.max.size")).unwrap_or(u32::MAX);
+        beat.members_max = u32::try_from(self.number(kind.size_key())).unwrap_or(u32::MAX);
         let who = beat.who.clone();
-        let unchanged = self.read(|machine| machine.group(&who.group)?.consumer()?.unchanged(&beat)).flatten();
+        let unchanged = self.read(|machine| kind.members(machine.group(&who.group)?)?.unchanged(&beat)).flatten();
         match unchanged {
             Some(answer) => {
                 if answer.is_ok() {
@@ -35,7 +70,7 @@ impl Coordinator {
                 // The session must not expire before this commits. Otherwise the expiry could follow directly, and the
                 // member would be told that it owns partitions that other members get.
                 self.session(&who).into_iter().for_each(|session| session.beats = true);
-                self.queue.push_back((Command::Beat(beat), After::Beat(who, reply_to, looked_up_in)));
+                self.queue.push_back((kind.command(beat), After::Beat(who, reply_to, looked_up_in)));
             }
         }
     }
@@ -68,7 +103,7 @@ impl Coordinator {
             compile(pattern).map_err(|error| CoordinatorError::BadPattern(error.to_string()))?;
         }
         let known = self.read(|machine| {
-            let members = &machine.group(&beat.who.group)?.consumer()?.members;
+            let members = &machine.group(&beat.who.group)?.server_assigned()?.members;
             Some(members.get(&beat.who.member)?.subscription.clone())
         });
         let known = known.flatten().filter(|_| !joins).unwrap_or_default();
@@ -107,7 +142,7 @@ impl Coordinator {
     ) {
         // A static member that leaves temporarily has one session timeout to return.
         let is_member = self
-            .read(|machine| machine.group(&who.group)?.consumer()?.members.get(&who.member).map(drop))
+            .read(|machine| machine.group(&who.group)?.server_assigned()?.members.get(&who.member).map(drop))
             .flatten()
             .is_some();
         if is_member && let Ok(beaten) = &beaten {

@@ -94,7 +94,7 @@ impl Coordinator {
     pub(super) fn refresh_group(&mut self, group: &str, matters: impl Fn(&Consumer) -> bool) {
         let image = self.context.image.borrow().clone();
         let changes = self.read(|machine| {
-            let consumer = machine.group(group)?.consumer()?;
+            let consumer = machine.group(group)?.server_assigned()?;
             matters(consumer).then(|| Lookup::new(&image).changes(consumer)).flatten()
         });
         if let Some((topics, members)) = changes.flatten() {
@@ -112,7 +112,7 @@ impl Coordinator {
         }
         let mut lookup = Lookup::new(image);
         let refresh = |(id, group): (&String, &Group)| {
-            let group = group.consumer()?;
+            let group = group.server_assigned()?;
             if let Some(names) = &names
                 && !group.members.values().any(|member| lookup.covers_any(&member.subscription, names))
             {

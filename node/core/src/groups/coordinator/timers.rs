@@ -2,6 +2,7 @@
 //! An expired timer only proposes a command; the replicated machine makes the change.
 use std::time::Duration;
 
+use model::coordinator::share::ShareGroup;
 use model::coordinator::{Classic, Command, Group, Kind, Phase, Retention, Turn as Ends, Who};
 use model::tally::Tally;
 use tokio::time::Instant;
@@ -49,12 +50,12 @@ impl Coordinator {
         image.broker_value(key, Some(self.context.node)).parse().unwrap_or(0)
     }
 
-    /// The session timeout of a group's consumer-protocol members.
+    /// The session timeout of a group's consumer-protocol members, or of a share group's members.
     pub(super) fn session_timeout(&self, group: &str) -> Duration {
+        let is_share = self.read(|machine| machine.group(group).and_then(Group::share).is_some()) == Some(true);
+        let key = if is_share { "share.session.timeout.ms" } else { "consumer.session.timeout.ms" };
         let image = self.context.image.borrow();
-        milliseconds(
-            image.group_value(group, "consumer.session.timeout.ms", Some(self.context.node)).parse().unwrap_or(0),
-        )
+        milliseconds(image.group_value(group, key, Some(self.context.node)).parse().unwrap_or(0))
     }
 
     /// Restarts all session and phase timers, and proposes this node's limits for the shard.
@@ -64,7 +65,7 @@ impl Coordinator {
                 Kind::Classic(classic) => {
                     classic.members.iter().map(|(id, member)| (id.clone(), Some(member.session_timeout_ms))).collect()
                 }
-                Kind::Consumer(consumer) => {
+                Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
                     consumer.members.iter().map(|(id, member)| (id.clone(), member.session_timeout_ms())).collect()
                 }
             }
@@ -95,6 +96,7 @@ impl Coordinator {
         let timeout = self.read(|machine| match &machine.group(&who.group)?.kind {
             Kind::Classic(group) => Some(group.members.get(&who.member)?.session_timeout_ms),
             Kind::Consumer(group) => group.members.get(&who.member)?.session_timeout_ms(),
+            Kind::Share(_) => None,
         });
         if let Some(timeout_ms) = timeout.flatten() {
             self.set_session(&who.group, &who.member, milliseconds(timeout_ms.into()), now);
@@ -172,6 +174,7 @@ impl Coordinator {
         let is_member = |group: &Group| match &group.kind {
             Kind::Classic(classic) => classic.members.contains_key(&member),
             Kind::Consumer(consumer) => consumer.members.contains_key(&member),
+            Kind::Share(share) => share.membership.members.contains_key(&member),
         };
         let is_member = self.read(|machine| machine.group(&group).is_some_and(is_member)).unwrap_or(false);
         let Some(volatile) = self.groups.get_mut(&group) else { return };

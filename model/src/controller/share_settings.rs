@@ -1,0 +1,52 @@
+//! The settings of a share group, read from its configs and the cluster's defaults. They are the same on every node, so
+//! that a partition's rules do not change with its leader.
+
+use crate::config::share::{
+    DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, OffsetReset, PINS,
+    TAKES_DEAD_LETTERS,
+};
+use crate::controller::Image;
+use crate::controller::features::SHARE_VERSION;
+use crate::stream::OrderedBy;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareSettings {
+    pub reset: OffsetReset,
+    pub lock_ms: i64,
+    pub delivery_limit: u32,
+    /// Of one partition.
+    pub locks_max: u64,
+    pub reads_uncommitted: bool,
+    pub can_renew: bool,
+    /// As it is set, whether or not [`Image::takes_share_letters`].
+    pub dead_letter_topic: Option<String>,
+    pub letters_have_value: bool,
+    pub ordered_by: Option<OrderedBy>,
+    pub pins: bool,
+}
+
+impl Image {
+    pub fn share_settings(&self, group: &str) -> ShareSettings {
+        let value = |name: &str| self.group_value(group, name, None);
+        let has_letters = self.feature(SHARE_VERSION) >= 2 && !value(DEAD_LETTER_TOPIC).is_empty();
+        ShareSettings {
+            // Any text is taken below storage level 5. Reading too much loses nothing.
+            reset: value(OFFSET_RESET).parse().unwrap_or(OffsetReset::Earliest),
+            lock_ms: value("share.record.lock.duration.ms").parse().unwrap_or(i64::MAX),
+            delivery_limit: value("share.delivery.count.limit").parse().unwrap_or(u32::MAX),
+            locks_max: value("share.partition.max.record.locks").parse().unwrap_or(u64::MAX),
+            reads_uncommitted: value("share.isolation.level") == "read_uncommitted",
+            can_renew: value("share.renew.acknowledge.enable") == "true",
+            dead_letter_topic: has_letters.then(|| value(DEAD_LETTER_TOPIC).to_owned()),
+            letters_have_value: value(DEAD_LETTER_VALUES) == "true",
+            ordered_by: value(ORDERED_BY).parse().ok(),
+            pins: value(PINS) == "true",
+        }
+    }
+
+    /// Whether a topic exists, and meets Kafka's two conditions for the dead letters of share groups (KIP-1191).
+    pub fn takes_share_letters(&self, name: &str) -> bool {
+        name.starts_with(self.broker_value(DEAD_LETTER_PREFIX, None))
+            && self.topic(name).is_some_and(|topic| self.topic_value(topic, TAKES_DEAD_LETTERS, None) == "true")
+    }
+}
