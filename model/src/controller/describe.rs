@@ -12,6 +12,7 @@ use crate::controller::image::Configs;
 use crate::controller::topology::LogOperation;
 use crate::controller::{ConfigResource, Image, Topic};
 use crate::ids::NodeId;
+use crate::level::Level;
 use crate::retention::Rules;
 
 /// Kafka's ConfigSource; the numbers are those of the wire.
@@ -64,7 +65,7 @@ impl Image {
     pub fn describe_topic(&self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
         let describe =
             |key: &'static Key| self.describe_own(key, topic.configs.get(key.name), Source::Topic, node, statics);
-        TOPIC_KEYS.iter().map(describe).collect()
+        self.settable(TOPIC_KEYS).map(describe).collect()
     }
 
     /// Every key of a group, or of a subscription to client metrics.
@@ -74,7 +75,13 @@ impl Image {
             _ => (CLIENT_METRICS_KEYS, Source::ClientMetrics),
         };
         let own = |key: &Key| self.settings.named.get(resource)?.get(key.name);
-        keys.iter().map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
+        self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
+    }
+
+    /// Leaves out the keys that the storage level refuses, since tools write back what is described.
+    fn settable(&self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
+        let has_all = self.settings.has(Level::V5);
+        keys.iter().filter(move |key| has_all || !config::share::FROM_LEVEL5.contains(&key.name))
     }
 
     /// A key that the resource may set to its `own` value, and else inherits.

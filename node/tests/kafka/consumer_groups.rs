@@ -447,7 +447,7 @@ async fn a_cluster_whose_group_version_is_zero_has_classic_groups_only() {
     };
     let finals: Vec<Str> =
         client.call(4, &told).await.finalized_features.into_iter().map(|feature| feature.name).collect();
-    let expected = ["metadata.version", "storage.version", "transaction.version"];
+    let expected = ["metadata.version", "share.version", "storage.version", "transaction.version"];
     assert_eq!(finals, expected.map(Str::from_static), "a feature at 0 is not final");
     let lowest = |versions: ApiVersionsResponse| versions.supported_features[0].min_version;
     assert_eq!((lowest(client.call(3, &told).await), lowest(client.call(4, &told).await)), (1, 0), "KIP-1022");

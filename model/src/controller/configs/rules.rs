@@ -2,14 +2,18 @@
 //! Invariant: below storage level 3 exactly those configs are accepted that the builds of levels 1 and 2 accept.
 
 use super::{ConfigResource, invalid};
+use crate::config::share::{self, OffsetReset};
 use crate::config::{self, BROKER_KEYS, FIXED_BELOW_LEVEL3, Key, UNKNOWN_BROKER_KEY};
 use crate::controller::image::Configs;
+use crate::controller::topics::check_topic_name;
 use crate::controller::{Code, Error, Image};
 use crate::level::Level;
 use crate::limits::{CONFIG_KEYS_MAX, CONFIGURED_NAMES_MAX, GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
+use crate::stream::OrderedBy;
 
-const SESSION: &str = "consumer.session.timeout.ms";
-const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+/// The keys of a member's session and of its heartbeats.
+const CONSUMER_TIMES: [&str; 2] = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
+const SHARE_TIMES: [&str; 2] = ["share.session.timeout.ms", "share.heartbeat.interval.ms"];
 
 impl Image {
     /// The key that `name` stands for at the cluster's storage level.
@@ -23,6 +27,9 @@ impl Image {
         }
         if name == config::REDIS_VALUE && matches!(resource, ConfigResource::Topic(_)) {
             self.require_for_config(Level::V4, &format!("The topic config {name}"))?;
+        }
+        if share::FROM_LEVEL5.contains(&name) && resource.key(name).is_some() {
+            self.require_for_config(Level::V5, &format!("The {} config {name}", resource.kind()))?;
         }
         if !resource.is_broker() {
             return resource
@@ -49,6 +56,9 @@ impl Image {
                 continue;
             }
             key.check(value).map_err(invalid)?;
+            if matches!(resource, ConfigResource::Group(_)) && self.settings.has(Level::V5) {
+                self.check_share_value(resource, name, wanted)?;
+            }
             if FIXED_BELOW_LEVEL3.contains(&key.name) && key.default != Some(value.as_str()) {
                 self.require_for_config(Level::V3, &format!("{name}={value}"))?;
             }
@@ -62,9 +72,29 @@ impl Image {
             if current.is_empty() && !wanted.is_empty() {
                 self.check_new_name(name)?;
             }
-            self.check_session(resource, wanted)?;
+            self.check_session(resource, wanted, CONSUMER_TIMES)?;
         }
         Ok(())
+    }
+
+    /// Checks a changed key of a share group further than its table does. Lower levels store such values unchecked.
+    fn check_share_value(&self, group: &ConfigResource, name: &str, wanted: &Configs) -> Result<(), Error> {
+        let value = wanted.get(name).map_or("", String::as_str);
+        let refuse =
+            |expected: &str| invalid(format!("Invalid value {value} for configuration {name}: must be {expected}"));
+        match name {
+            share::OFFSET_RESET => value.parse::<OffsetReset>().map(drop).map_err(refuse),
+            share::ORDERED_BY if !value.is_empty() => value.parse::<OrderedBy>().map(drop).map_err(refuse),
+            share::DEAD_LETTER_TOPIC if !value.is_empty() => {
+                let prefix = self.broker_value(share::DEAD_LETTER_PREFIX, None);
+                if value.starts_with(prefix) && !value.starts_with("__") && check_topic_name(value).is_ok() {
+                    return Ok(());
+                }
+                Err(refuse(&format!("the name of a topic that begins with '{prefix}' and not with '__'")))
+            }
+            _ if SHARE_TIMES.contains(&name) => self.check_session(group, wanted, SHARE_TIMES),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses a config as the builds below `level` do, whose tables lack it. Apply must decide alike in all builds.
@@ -93,18 +123,21 @@ impl Image {
     }
 
     /// A session that ends before the next heartbeat is due would expel every member of the group.
-    fn check_session(&self, group: &ConfigResource, wanted: &Configs) -> Result<(), Error> {
-        if !wanted.contains_key(SESSION) && !wanted.contains_key(HEARTBEAT) {
+    fn check_session(&self, group: &ConfigResource, wanted: &Configs, keys: [&str; 2]) -> Result<(), Error> {
+        let [session_key, heartbeat_key] = keys;
+        if !wanted.contains_key(session_key) && !wanted.contains_key(heartbeat_key) {
             return Ok(());
         }
         let number = |name: &str| -> i32 {
             let value = wanted.get(name).map_or_else(|| self.default_value(group.key(name), None), String::as_str);
             value.parse().unwrap_or(0)
         };
-        let session = number(SESSION);
-        let heartbeat = number(HEARTBEAT);
+        let session = number(session_key);
+        let heartbeat = number(heartbeat_key);
         if session <= heartbeat {
-            return Err(invalid(format!("{SESSION} ({session}) must be greater than {HEARTBEAT} ({heartbeat}).")));
+            return Err(invalid(format!(
+                "{session_key} ({session}) must be greater than {heartbeat_key} ({heartbeat})."
+            )));
         }
         Ok(())
     }

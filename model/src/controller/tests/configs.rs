@@ -120,6 +120,64 @@ fn the_field_that_is_the_value_needs_level_4() {
     assert!(begun(cluster(1)).image().config_key(&topic, key).is_ok());
 }
 
+#[test]
+fn share_groups_get_their_keys_and_their_feature_at_level_5() {
+    use crate::config::share::*;
+    let refused = Some(Code::InvalidConfig);
+    let (workers, letters) = (group("g"), ConfigResource::Topic("dlq.t".into()));
+    let new = [
+        (&letters, TAKES_DEAD_LETTERS, "true"),
+        (&workers, DEAD_LETTER_TOPIC, "dlq.t"),
+        (&workers, DEAD_LETTER_VALUES, "true"),
+        (&workers, ORDERED_BY, "key"),
+        (&workers, PINS, "true"),
+    ];
+    let mut machine = begun(cluster(1));
+    apply(&mut machine, create(vec![topic("dlq.t", 1), topic("dlq.u", 2)]));
+    for (resource, key, value) in new {
+        assert_eq!(change(&mut machine, resource, key, Some(value)), refused, "{key}");
+    }
+    assert!(machine.image().describe_named(&workers, None).iter().all(|key| !FROM_LEVEL5.contains(&key.name)));
+    assert_eq!(change(&mut machine, &workers, OFFSET_RESET, Some("soon")), None);
+    assert_eq!(change(&mut machine, &workers, "share.session.timeout.ms", Some("1")), None);
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, DEAD_LETTER_PREFIX, Some(crate::config::HIDDEN)), None);
+    assert_eq!(machine.image().feature(crate::controller::features::SHARE_VERSION), 0);
+
+    let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 5, may_lower: false };
+    apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+    for (resource, key, value) in new {
+        assert_eq!(change(&mut machine, resource, key, Some(value)), None, "{key}");
+    }
+    let wrong = [
+        (OFFSET_RESET, "later"),
+        (ORDERED_BY, "value"),
+        (DEAD_LETTER_TOPIC, "t"),
+        (DEAD_LETTER_TOPIC, "dlq. t"),
+        ("share.session.timeout.ms", "5000"),
+    ];
+    for (key, value) in wrong {
+        assert_eq!(change(&mut machine, &workers, key, Some(value)), refused, "{key}={value}");
+    }
+    assert_eq!(change(&mut machine, &ConfigResource::Cluster, "group.share.delivery.count.limit", Some("3")), None);
+
+    let image = machine.image();
+    let expected = ShareSettings {
+        reset: OffsetReset::Earliest,
+        lock_ms: 30_000,
+        delivery_limit: 3,
+        locks_max: 2_000,
+        reads_uncommitted: true,
+        can_renew: true,
+        dead_letter_topic: Some("dlq.t".to_owned()),
+        letters_have_value: true,
+        ordered_by: Some(crate::stream::OrderedBy::Key),
+        pins: true,
+    };
+    assert_eq!(image.share_settings("g"), expected);
+    assert_eq!(image.share_settings("other").reset, OffsetReset::Latest);
+    assert_eq!(["dlq.t", "dlq.u", "dlq.v"].map(|name| image.takes_share_letters(name)), [true, false, false]);
+}
+
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {
     let at = At { index: 1, term: 1, leader_ts: 0 };
     machine.apply(at, Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })), &mut Out::default());

@@ -2,6 +2,7 @@
 //! Invariant: a command that no client sends needs every right on the cluster.
 use std::sync::Arc;
 
+use model::config::share::DEAD_LETTER_TOPIC;
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
 use model::controller::security::{Kind, Resource, Right};
@@ -10,7 +11,7 @@ use model::controller::topology::{
     is_topic_name, topic_name,
 };
 use model::controller::{self, ConfigResource, FeatureUpdate, Image, IncrementalChange, MorePartitions, NewTopic};
-use model::controller::{Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
+use model::controller::{OpKind, Placing, ReplicaChange, Topic, TopicRef, TopologyCommand};
 use model::coordinator::{self, Commit, Sync, Who};
 use model::exchange::{Binding, Destination};
 use model::limits::NAME_BYTES_MAX;
@@ -53,8 +54,6 @@ one_right! {
 
     NewTopic: |topic, _| Create.on(Resource::topic(&topic.name));
     MorePartitions: |more, _| Alter.on(Resource::topic(&more.topic));
-    (ConfigResource, Configs): |(of, _), _| AlterConfigs.on(configured(of));
-    IncrementalChange: |change, _| AlterConfigs.on(configured(&change.resource));
     ReplicaChange: |_, _| Alter.on(Resource::CLUSTER);
     FeatureUpdate: |_, _| Alter.on(Resource::CLUSTER);
 }
@@ -85,6 +84,35 @@ fn configured(resource: &ConfigResource) -> Resource<'_> {
         ConfigResource::Group(name) => Resource::group(name),
         ConfigResource::Cluster | ConfigResource::Node(_) | ConfigResource::ClientMetrics(_) => Resource::CLUSTER,
     }
+}
+
+impl Guarded for (ConfigResource, Configs) {
+    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        configuring(image, &self.0, self.1.get(DEAD_LETTER_TOPIC).into_iter())
+    }
+}
+
+impl Guarded for IncrementalChange {
+    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let sets = self.ops.iter().filter(|op| op.key == DEAD_LETTER_TOPIC && op.kind != OpKind::Delete);
+        configuring(image, &self.resource, sets.filter_map(|op| op.value.as_ref()))
+    }
+}
+
+/// A new topic for a share group's dead letters moves records, so it needs what moving them by hand would.
+fn configuring<'a>(
+    image: &Image,
+    resource: &'a ConfigResource,
+    letter_topics: impl Iterator<Item = &'a String>,
+) -> Vec<Right<'a>> {
+    let mut rights = vec![AlterConfigs.on(configured(resource))];
+    if let ConfigResource::Group(group) = resource {
+        let known = image.group_value(group, DEAD_LETTER_TOPIC, None);
+        for topic in letter_topics.filter(|topic| !topic.is_empty() && topic.as_str() != known) {
+            rights.extend([Read.on(Resource::group(group)), Write.on(Resource::topic(topic))]);
+        }
+    }
+    rights
 }
 
 impl Guarded for TopicRef {
@@ -283,4 +311,25 @@ fn binding_rights<'a>(image: &'a Image, vhost: &'a str, binding: &'a Binding) ->
         rights.push(Read.on(source.with_key(&binding.key)));
     }
     rights
+}
+
+#[cfg(test)]
+mod tests {
+    use model::controller::ConfigOp;
+
+    use super::*;
+
+    #[test]
+    fn a_new_topic_for_dead_letters_needs_read_on_the_group_and_write_on_the_topic() {
+        let (image, resource) = (Image::default(), ConfigResource::Group("g".to_owned()));
+        let group = || Resource::group("g");
+        let all = [AlterConfigs.on(group()), Read.on(group()), Write.on(Resource::topic("dlq.t"))];
+        for (topic, needed) in [("dlq.t", &all[..]), ("", &all[..1])] {
+            let whole = (resource.clone(), Configs::from([(DEAD_LETTER_TOPIC.to_owned(), topic.to_owned())]));
+            assert_eq!(whole.rights(All, &image), needed);
+            let op = ConfigOp { key: DEAD_LETTER_TOPIC.to_owned(), kind: OpKind::Set, value: Some(topic.to_owned()) };
+            let step = IncrementalChange { resource: resource.clone(), ops: vec![op] };
+            assert_eq!(step.rights(All, &image), needed);
+        }
+    }
 }

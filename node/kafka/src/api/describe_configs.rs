@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn all_keys_come_unless_some_are_named() {
         let all = result(asked(None), Ok(entries(described(), PLAIN))).configs.len();
-        assert_eq!(all, model::config::TOPIC_KEYS.len());
+        assert_eq!(all, described().len());
         assert_eq!(result(asked(Some(&[])), Ok(entries(described(), PLAIN))).configs.len(), all);
         let one = result(asked(Some(&["retention.ms", "no.such.key"])), Ok(entries(described(), PLAIN))).configs;
         assert_eq!(one.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>(), ["retention.ms"]);

@@ -80,7 +80,7 @@ impl ConfigIntake {
                 Ok("-1".to_owned())
             }
             _ if key.checked_from().is_some() => {
-                let value = value.to_ascii_lowercase();
+                let value = if key.kind == Kind::Boolean { value.to_ascii_lowercase() } else { value.to_owned() };
                 key.check(&value).map(|()| value)
             }
             name if key.kind == Kind::Boolean || name == "group.consumer.migration.policy" => {
