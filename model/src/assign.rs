@@ -369,6 +369,28 @@ mod tests {
         }
 
         #[test]
+        fn simple_is_even_both_ways_and_sticky(counts_of_members in proptest::collection::vec(1usize..14, 1..6), topics in proptest::collection::vec(1i32..4, 1..4)) {
+            let (all, topics): (BTreeSet<u8>, _) = ((0..4).collect(), counts(&topics));
+            let mut before = Assignment::new();
+            for members in counts_of_members {
+                let subscribed = subscriptions(&vec![all.clone(); members]);
+                let case = case(&subscribed, &topics);
+                let after = Assignor::Simple.assign(&case, &before);
+                let loads: Vec<usize> = after.values().map(BTreeSet::len).collect();
+                let readers: Vec<usize> = case.spots().map(|spot| after.values().filter(|spots| spots.contains(&spot)).count()).collect();
+                for sizes in [loads, readers] {
+                    let least = sizes.iter().copied().min().unwrap_or(0);
+                    prop_assert!(least >= 1 && sizes.iter().all(|size| *size <= least + 1), "{:?}", after);
+                }
+                prop_assert_eq!(&Assignor::Simple.assign(&case, &after), &after, "nothing changed, so nothing moves");
+                if before.len() >= case.spots().count() && members >= before.len() {
+                    prop_assert_eq!(moved(&before, &after), 0, "newcomers only share");
+                }
+                before = after;
+            }
+        }
+
+        #[test]
         fn uniform_loads_differ_by_one_where_all_subscribe_alike(members in 1usize..9, topics in proptest::collection::vec(0i32..20, 1..4), left in 0usize..9) {
             let all: BTreeSet<u8> = (0..4).collect();
             let (subscribed, topics) = (subscriptions(&vec![all; members]), counts(&topics));

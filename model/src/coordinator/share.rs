@@ -10,7 +10,7 @@ use crate::apply::At;
 use crate::assign::Assignor;
 use crate::ids::TopicId;
 use crate::limits::SHARE_GROUP_TOPICS_MAX;
-use crate::named::{Named, is_default};
+use crate::named::Named;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareGroup {
@@ -25,10 +25,8 @@ pub struct ShareState {
     /// The creation index, which is higher than that of each earlier group of this id.
     pub index: u64,
     /// The topics in which the group may have cursors.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub topics: Vec<ReadTopic>,
     /// `DeleteGroup` has ended the group, and its cursors are being closed. A new group may take its place.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub is_deleting: bool,
 }
 

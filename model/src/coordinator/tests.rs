@@ -113,6 +113,7 @@ impl Run {
         let group = match &shown.kind {
             Kind::Classic(group) => group,
             Kind::Consumer(group) => return vec![show_consumer(group)],
+            Kind::Share(group) => return vec![show_consumer(&group.membership)],
         };
         let member = |(id, member): (&String, &Member)| {
             let star = if group.leader.as_ref() == Some(id) { "*" } else { "" };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::assign::{Assignor, Spot};
+use model::coordinator::share::{ReadTopic, ShareChange, ShareCommand};
 use model::coordinator::transaction::{
     EndTransaction, InitProducer, Marker, Participants, PendingCommit, TransactionChange, TransactionCommand,
 };
@@ -131,10 +132,13 @@ fn commands() {
             Rebalance: Command::Rebalance(group());
             Bound: Command::Bound(Bounds { groups: 50_000, offsets: 1_000_000 });
             Transaction: Command::Transaction(Named(TransactionCommand::ExpireIds { expiration_ms: 604_800_000 }));
+            ShareBeat: Command::ShareBeat(beat());
+            Share: share(ShareChange::Create);
         });
         variants!(golden, Assignor {
             Uniform: Assignor::Uniform;
             Range: Assignor::Range;
+            Simple: Assignor::Simple;
         });
     });
 }
@@ -203,6 +207,38 @@ fn shard() {
             Completing: Phase::Completing;
             Stable: Phase::Stable;
         });
+    });
+}
+
+fn share(change: ShareChange) -> Command {
+    Command::Share(Named(ShareCommand { group: who().group, change }))
+}
+
+#[test]
+fn share_groups() {
+    check("5/coordinator-share-groups", |golden| {
+        let heartbeat = |generation| {
+            let who = Who { instance: None, generation, ..who() };
+            Command::ShareBeat(Beat { who, classic: None, ..beat() })
+        };
+        let commands = [
+            share(ShareChange::Create),
+            share(ShareChange::ForgetTopic(TOPIC)),
+            share(ShareChange::RecordTopic(ReadTopic { id: TOPIC, partitions: 12 })),
+            heartbeat(0),
+            heartbeat(-1),
+            Command::DeleteGroup(who().group),
+            share(ShareChange::EndDeletion { index: 1_700_000_000_007 }),
+        ];
+        let mut shard = CoordinatorMachine::default();
+        for (index, command) in (1..).zip(commands) {
+            pin(golden, &format!("command {index}"), &command);
+            let reply = shard.apply(At { index, term: 7, leader_ts: 1_700_000_000_000 }, command);
+            pin(golden, &format!("reply {index}"), &reply);
+            pin_shard(golden, &format!("CoordinatorMachine {index}"), &shard);
+            assert!(shard_codec::encode(&shard).len() <= shard.stored_bytes(), "after command {index}");
+        }
+        assert_eq!(shard.groups().count(), 0);
     });
 }
 

@@ -23,21 +23,21 @@ pub(in crate::coordinator) fn counted(machine: &mut CoordinatorMachine, at: At, 
 const NOW: At = At { index: 1, term: 1, leader_ts: 0 };
 const OK: Reply = Reply::Done(Ok(()));
 
-fn who(group: &str, member: &str, generation: i32) -> Who {
+pub(in crate::coordinator) fn who(group: &str, member: &str, generation: i32) -> Who {
     Who { group: group.to_owned(), member: member.to_owned(), instance: None, generation }
 }
 
-fn spot(partition: i32) -> Spot {
+pub(in crate::coordinator) fn spot(partition: i32) -> Spot {
     Spot { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
 }
 
-fn commit(group: &str, partition: i32, metadata_bytes: usize) -> Command {
+pub(in crate::coordinator) fn commit(group: &str, partition: i32, metadata_bytes: usize) -> Command {
     let (metadata, name) = ("x".repeat(metadata_bytes), "t".to_owned());
     let offset = Offset { offset: 1, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name };
     Command::Commit(Commit { who: who(group, "", -1), offsets: vec![(spot(partition), offset)] })
 }
 
-fn join(group: &str, member: &str, metadata_bytes: usize) -> Command {
+pub(in crate::coordinator) fn join(group: &str, member: &str, metadata_bytes: usize) -> Command {
     let protocols = vec![Protocol { name: "range".to_owned(), metadata: vec![7; metadata_bytes] }];
     Command::Join(Join {
         who: who(group, member, -1),
@@ -51,7 +51,7 @@ fn join(group: &str, member: &str, metadata_bytes: usize) -> Command {
     })
 }
 
-fn beat(member: &str, generation: i32) -> Command {
+pub(in crate::coordinator) fn beat(member: &str, generation: i32) -> Command {
     let topic = TopicId([1; 16]);
     let subscription = Subscription { topics: BTreeSet::from([topic]), ..Subscription::default() };
     Command::Beat(Beat {

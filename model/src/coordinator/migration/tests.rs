@@ -165,7 +165,7 @@ impl Run {
         let beat = client.beat(client.epoch);
         let unchanged = self.kind().and_then(|kind| match kind {
             Kind::Consumer(group) => group.unchanged(&beat),
-            Kind::Classic(_) => None,
+            Kind::Classic(_) | Kind::Share(_) => None,
         });
         let beaten = unchanged.map_or_else(|| self.apply(Command::Beat(beat)), Reply::Beaten);
         match beaten {

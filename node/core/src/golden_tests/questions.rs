@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 
 use model::controller::security::{Operation, Resource};
 use model::coordinator::Code;
+use model::coordinator::share::{ShareChange, ShareState, ShareSummary};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId};
 use raft::StateDigest;
@@ -60,6 +61,7 @@ fn questions() {
             CloseClient: Question::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
             Strings: Question::Strings(GROUP);
             Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
+            ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
         });
     });
 }
@@ -71,6 +73,7 @@ fn answers() {
         let state_of = |generation| GroupState { state: "Stable".to_owned(), generation, members: 2 };
         let rebalanced = Rebalanced { before: state_of(7), after: state_of(8) };
         let strings = StringsState { keys: 300, bytes: 1 << 20, percent: 7, is_restoring: true, version: 2 };
+        let share = ShareSummary { state: ShareState { index: 300, ..ShareState::default() }, members: 2 };
         variants!(golden, Answered {
             HandedOver: Answered::HandedOver;
             Quorum: Answered::Quorum(quorum());
@@ -101,6 +104,7 @@ fn answers() {
             Clients: Answered::Clients(Report(vec![client()]));
             Strings: Answered::Strings(Report(strings));
             Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
+            ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
         });
     });
 }

@@ -117,9 +117,6 @@ impl Groups {
         group: &str,
         change: ShareChange,
     ) -> Result<ShareSummary, ShareGroupError> {
-        if group.len() > GROUP_ID_BYTES_MAX {
-            return Err(CoordinatorError::LongGroupId.into());
-        }
         Ok(self.ask_share_group(group, Some(change)).await?.map_err(CoordinatorError::Refused)?)
     }
 
@@ -128,6 +125,11 @@ impl Groups {
         group: &str,
         change: Option<ShareChange>,
     ) -> Result<Result<ShareSummary, Code>, ShareGroupError> {
+        // No share group has such an id, and it might not fit the question.
+        if group.len() > GROUP_ID_BYTES_MAX {
+            let creates = change == Some(ShareChange::Create);
+            return if creates { Err(CoordinatorError::LongGroupId.into()) } else { Ok(Err(Code::GroupIdNotFound)) };
+        }
         let coordinator = self.coordinator(group).await?;
         Ok(self.ask(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)
     }
