@@ -26,6 +26,7 @@ fn a_group_is_reset_described_and_removed() {
 
     assert_eq!(group(&["ls"]), Value::Array(Vec::new()));
     assert!(refused(&["describe", "readers"]).contains("there is no group \"readers\""));
+    assert!(refused(&["describe", ""]).contains("a name is empty"));
     let moved = group(&["reset", "readers", "--topic", "orders", "--to", "10"]);
     assert_eq!((&moved[0]["before"], &moved[0]["after"]), (&Value::Null, &Value::from(10)));
     let described = group(&["describe", "readers"]);

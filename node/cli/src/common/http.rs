@@ -195,6 +195,7 @@ async fn request(
     body: Option<&Value>,
     within: Duration,
 ) -> anyhow::Result<hyper::Response<Bytes>> {
+    ensure!(!has_empty_name(path), "a name is empty: if a variable of the shell gives it, check that it is set");
     let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
     let request = credentials::authorization(host)
         .into_iter()
@@ -206,6 +207,12 @@ async fn request(
     let request = request.with_context(|| format!("{}{path} is no valid URL", url(host)))?;
     let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
     response.map_err(|_| anyhow!("{}{path}: no answer within {within:?}", url(host)))?
+}
+
+/// Such a path has no route, or the route of something else.
+fn has_empty_name(path: &str) -> bool {
+    let path = path.split_once('?').map_or(path, |(path, _query)| path);
+    path.ends_with('/') || path.contains("//")
 }
 
 async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper::Response<Bytes>> {
@@ -236,6 +243,12 @@ mod tests {
     fn any_name_is_one_segment() {
         assert_eq!(segment("a-Z.0_~"), "a-Z.0_~");
         assert_eq!(segment("a/b c%ü"), "a%2Fb%20c%25%C3%BC");
+    }
+
+    #[test]
+    fn an_empty_name_is_found_anywhere_in_a_path() {
+        assert!(["/v1/groups/", "/v1/groups//rebalance", "/v1/cursors/t/?vhost=%2F"].into_iter().all(has_empty_name));
+        assert!(!["/v1/groups", "/v1/vhosts/%2F", "/v1/queues?name=&vhost=/"].into_iter().any(has_empty_name));
     }
 
     #[test]
