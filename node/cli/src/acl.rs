@@ -16,20 +16,10 @@ use serde_json::json;
 use super::output::{Format, note, print, table, warn};
 use super::queue::absent;
 use super::security::say;
-use super::{Admin, Output, delete, get, post, segment};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{delete, get, post, segment};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List the ACLs, for topics and groups, and the grants, for queues and exchanges
     #[command(after_help = "Examples:\n  flotilla acl ls\n  flotilla acl ls billing")]
     Ls {
@@ -83,7 +73,7 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("resources").required(true).multiple(true)
     .args(["topic", "group", "transactional_id", "streams_of", "cluster"]))]
-struct Rule {
+pub struct Rule {
     /// User name, or * for every user
     name: String,
     /// Operations, comma-separated
@@ -115,7 +105,7 @@ struct Rule {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("resource").required(true)
     .args(["topic", "group", "transactional_id", "cluster", "queue", "exchange"]))]
-struct Question {
+pub struct Question {
     /// User name
     name: String,
     /// The operation; queues and exchanges have configure, write and read
@@ -155,10 +145,8 @@ fn operations(is_offered: fn(Operation) -> bool) -> impl TypedValueParser<Value 
     PossibleValuesParser::new(words).try_map(|word| Operation::named(&word).ok_or("no such operation"))
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &*options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls { name } => ls(address, format, name.as_deref()).await?,
         Verb::Allow(rule) => add(address, format, &rule, false).await?,
         Verb::Deny(rule) => add(address, format, &rule, true).await?,

@@ -9,25 +9,15 @@ mod streams;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_admin::views::{Cluster, Strings};
 use node_core::config::units::parse_duration;
 
+use super::get;
 use super::output::{Format, UNKNOWN, bytes, counted, list, pairs, print};
-use super::{Admin, Output, get};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// Show the cluster id, controller and nodes
     #[command(after_help = "Examples:\n  flotilla cluster info")]
     Info,
@@ -63,10 +53,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Info => info(address, format).await,
         Verb::Config { verb } => config::run(address, verb, format).await,
         Verb::Features { verb } => features::run(address, verb, format).await,

@@ -3,26 +3,16 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_core::cluster::{ClientReport, NodeReport};
 use node_core::seams::formats::V18;
 use serde_json::{Value, json};
 
 use super::output::{Format, bytes, known, print, time, warn};
-use super::{Admin, Output, delete, get, segment, terminal};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{delete, get, segment, terminal};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List the connections of all nodes and protocols, with user, name and traffic
     #[command(after_help = "Examples:\n  flotilla connection ls\n  flotilla connection ls --all -o json")]
     Ls {
@@ -38,10 +28,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls { all } => print(format, &list(address, all || format == Format::Table).await?, |all| table(all))?,
         Verb::Close { connection } => close(address, &connection, format).await?,
     }

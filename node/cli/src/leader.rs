@@ -2,25 +2,15 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_admin::views::LedBy;
 use serde_json::json;
 
 use super::output::{Format, print};
-use super::{Admin, Output, post, segment};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{post, segment};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// Transfer a partition's leadership; clients follow automatically
     #[command(after_help = "Examples:\n  flotilla leader transfer orders 0 --to 2")]
     Transfer {
@@ -34,10 +24,10 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let Verb::Transfer { topic, partition, to } = options.verb;
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    let Verb::Transfer { topic, partition, to } = verb;
     let path = format!("/v1/topics/{}/partitions/{partition}/leader", segment(&topic));
-    transfer(&options.admin.admin, &path, to, options.output.output).await
+    transfer(address, &path, to, format).await
 }
 
 /// Transfers the leadership of the Raft group at `path`.

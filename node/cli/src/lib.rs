@@ -49,6 +49,7 @@ pub use common::output;
 use common::{credentials, discover, grammar, http, quantity, terminal};
 pub use context::Bootstrap;
 pub use http::{Response, delete, get, post, segment};
+use output::Format;
 pub use output::Output;
 
 /// Flotilla: one log, every client. A distributed queue cluster in one binary.
@@ -79,11 +80,11 @@ enum Command {
     /// Exchanges: ls, declare, bind, unbind, delete
     Exchange(queue::exchange::Options),
     /// Virtual hosts: ls, add, delete
-    Vhost(vhost::Options),
+    Vhost(Noun<vhost::Verb>),
     /// Queue policies: ls, set, delete
     Policy(policy::Options),
     /// Client connections: ls, close
-    Connection(connection::Options),
+    Connection(Noun<connection::Verb>),
     /// Consumers of all protocols: ls
     Consumer(consumer::Options),
     /// Consumer groups: ls, describe, reset, rebalance, remove, rm
@@ -91,29 +92,29 @@ enum Command {
     /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
     Cursor(cursor::Options),
     /// Kafka's transactions: ls, describe, abort
-    Transaction(transaction::Options),
+    Transaction(Noun<transaction::Verb>),
     /// The cluster as a whole: info, health, can-stop, config, features
-    Cluster(cluster::Options),
+    Cluster(Noun<cluster::Verb>),
     /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
-    Node(node::Options),
+    Node(Noun<node::Verb>),
     /// Replicas of a partition: describe, move
-    Partition(partition::Options),
+    Partition(Noun<partition::Verb>),
     /// Partition leadership: transfer
-    Leader(leader::Options),
+    Leader(Noun<leader::Verb>),
     /// Balance replicas and leaders across nodes: plan, apply, status
-    Rebalance(rebalance::Options),
+    Rebalance(Noun<rebalance::Verb>),
     /// Long-running operations: ls, describe, watch, pause, resume, cancel
-    Operation(operation::Options),
+    Operation(Noun<operation::Verb>),
     /// Raft groups of one node: ls, quorum, transfer
-    Raft(raft::Options),
+    Raft(Noun<raft::Verb>),
     /// Users: ls, add, passwd, role, grant, revoke, adopt, rm
-    User(user::Options),
+    User(Noun<user::Verb>),
     /// Who may do what: ls, allow, deny, rm, check, missing, mode
-    Acl(acl::Options),
+    Acl(Noun<acl::Verb>),
     /// Encryption for clients: status, init, ca, rotate, require
-    Tls(security::TlsOptions),
+    Tls(Noun<security::TlsVerb>),
     /// Whether clients must log in: status, require
-    Login(security::LoginOptions),
+    Login(Noun<security::LoginVerb>),
     /// Back up a running cluster into a folder
     #[command(after_help = "Examples:
   flotilla backup backups/monday
@@ -151,6 +152,24 @@ pub struct Admin {
     /// Admin (HTTP) addresses, comma-separated; the first ready node is used
     #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
     pub admin: String,
+}
+
+/// A noun whose verbs use only the admin port, and share no further option.
+#[derive(Debug, Args)]
+struct Noun<V: Subcommand> {
+    #[command(flatten)]
+    admin: Admin,
+    #[command(flatten)]
+    output: Output,
+    #[command(subcommand)]
+    verb: V,
+}
+
+impl<V: Subcommand> Noun<V> {
+    fn run(self, run: impl AsyncFnOnce(&str, Format, V) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
+        let Self { admin, output, verb } = self;
+        on_runtime(run(&admin.admin, output.output, verb))
+    }
 }
 
 /// Parses the command line and runs it. `flotilla server` opens `doors`.
@@ -225,24 +244,24 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Topic(options) => on_runtime(topic::run(options)),
         Command::Queue(options) => on_runtime(queue::run(options)),
         Command::Exchange(options) => on_runtime(queue::exchange::run(options)),
-        Command::Vhost(options) => on_runtime(vhost::run(options)),
+        Command::Vhost(noun) => noun.run(vhost::run),
         Command::Policy(options) => on_runtime(policy::run(options)),
-        Command::Connection(options) => on_runtime(connection::run(options)),
+        Command::Connection(noun) => noun.run(connection::run),
         Command::Consumer(options) => on_runtime(consumer::run(options)),
         Command::Group(options) => on_runtime(group::run(options)),
         Command::Cursor(options) => on_runtime(cursor::run(options)),
-        Command::Transaction(options) => on_runtime(transaction::run(options)),
-        Command::Cluster(options) => on_runtime(cluster::run(options)),
-        Command::Node(options) => on_runtime(node::run(options)),
-        Command::Partition(options) => on_runtime(partition::run(options)),
-        Command::Leader(options) => on_runtime(leader::run(options)),
-        Command::Rebalance(options) => on_runtime(rebalance::run(options)),
-        Command::Operation(options) => on_runtime(operation::run(options)),
-        Command::Raft(options) => on_runtime(raft::run(options)),
-        Command::Acl(options) => on_runtime(acl::run(options)),
-        Command::User(options) => on_runtime(user::run(options)),
-        Command::Tls(options) => on_runtime(security::tls(options)),
-        Command::Login(options) => on_runtime(security::login(options)),
+        Command::Transaction(noun) => noun.run(transaction::run),
+        Command::Cluster(noun) => noun.run(cluster::run),
+        Command::Node(noun) => noun.run(node::run),
+        Command::Partition(noun) => noun.run(partition::run),
+        Command::Leader(noun) => noun.run(leader::run),
+        Command::Rebalance(noun) => noun.run(rebalance::run),
+        Command::Operation(noun) => noun.run(operation::run),
+        Command::Raft(noun) => noun.run(raft::run),
+        Command::Acl(noun) => noun.run(acl::run),
+        Command::User(noun) => noun.run(user::run),
+        Command::Tls(noun) => noun.run(security::tls),
+        Command::Login(noun) => noun.run(security::login),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),

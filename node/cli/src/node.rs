@@ -12,20 +12,10 @@ use serde_json::json;
 
 use super::operation;
 use super::output::{Format, print};
-use super::{Admin, Output, context, delete, get, post};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{context, delete, get, post};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List nodes with version, uptime, free disk and memory
     #[command(after_help = "Examples:\n  flotilla node ls --admin node1:9640,node2:9640")]
     Ls,
@@ -66,7 +56,7 @@ enum Verb {
 
 /// The arguments that `drain` and `decommission` share.
 #[derive(Debug, Args)]
-struct Taking {
+pub struct Taking {
     /// Node id
     node: u32,
     /// Only check, and show what would be done
@@ -80,10 +70,8 @@ struct Taking {
     watch: bool,
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls => {
             print(format, &nodes(address).await?, |nodes| show::table(nodes))?;
             context::refresh(address).await;

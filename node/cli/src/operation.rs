@@ -4,32 +4,22 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use node_admin::views::{Begun, MoveView, OperationView};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::output::{Format, bytes, list, pairs, print, table, write};
-use super::{Admin, Output, get, post};
+use super::{get, post};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often `watch` retries a failed poll, since an election may be under way.
 const TRIES: u32 = 20;
 const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
 
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List running and recent operations, and reassignments started by Kafka's tools
     #[command(after_help = "Examples:\n  flotilla operation ls")]
     Ls,
@@ -66,10 +56,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    let (id, verb) = match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    let (id, verb) = match verb {
         Verb::Ls => {
             let operations: Vec<OperationView> = get(address, "/v1/operations").await?.json()?;
             // An older node does not have this page.

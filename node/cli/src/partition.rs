@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_admin::views::Begun;
 use node_core::cluster::PartitionReport;
 use serde_json::json;
@@ -11,20 +11,10 @@ use serde_json::json;
 use super::discover::Nodes;
 use super::operation;
 use super::output::{Format, print};
-use super::{Admin, Output, get, post, segment, terminal};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{get, post, segment, terminal};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// Move the replicas of a partition to other nodes
     #[command(after_help = "Examples:\n  flotilla partition move orders 0 --to 4,2,1 --watch")]
     Move {
@@ -49,10 +39,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Describe { topic, partition } => describe(address, &topic, partition, format).await,
         Verb::Move { topic, partition, to, watch } => {
             let path = format!("/v1/topics/{}/partitions/{partition}/replicas", segment(&topic));

@@ -2,25 +2,15 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_core::cluster::{GroupReport, Member, Quorum};
 
 use super::leader::transfer;
 use super::output::{Format, known, list, print, table};
-use super::{Admin, Output, get, terminal};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{get, terminal};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List the Raft groups with a replica on the node
     #[command(after_help = "Examples:\n  flotilla raft ls --admin node2:9640")]
     Ls,
@@ -36,10 +26,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls => ls(address, format).await,
         Verb::Quorum => quorum(address, format).await,
         Verb::Transfer { to } => transfer(address, "/v1/controller/leader", Some(to), format).await,

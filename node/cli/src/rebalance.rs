@@ -2,26 +2,16 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_admin::views::{Begun, LoadView, OperationView, PlanView, StayView};
 use serde_json::json;
 
 use super::operation;
-use super::output::{bytes, counted, print, table};
-use super::{Admin, Output, get, post};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::output::{Format, bytes, counted, print, table};
+use super::{get, post};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// Show what would move, what would not and why, and each node's load before and after
     #[command(after_help = "Examples:\n  flotilla rebalance plan")]
     Plan {
@@ -49,10 +39,8 @@ enum Verb {
     Status,
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Plan { leaders } | Verb::Apply { leaders, dry_run: true, .. } => {
             let asked = json!({ "leaders_only": leaders });
             let plan: PlanView = post(address, "/v1/rebalance/plan", &asked).await?.json()?;

@@ -7,20 +7,10 @@ use node_admin::{Changed, SecurityReport};
 use serde_json::json;
 
 use super::output::{self, Format, list, pairs, print, warn};
-use super::{Admin, Output, get, http, post};
-
-#[derive(Debug, Args)]
-pub struct TlsOptions {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: TlsVerb,
-}
+use super::{get, http, post};
 
 #[derive(Debug, Subcommand)]
-enum TlsVerb {
+pub enum TlsVerb {
     /// Make the cluster's CA; every port for clients then takes TLS beside plain text
     #[command(after_help = "Examples:\n  flotilla tls init")]
     Init,
@@ -38,18 +28,8 @@ enum TlsVerb {
     Status,
 }
 
-#[derive(Debug, Args)]
-pub struct LoginOptions {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: LoginVerb,
-}
-
 #[derive(Debug, Subcommand)]
-enum LoginVerb {
+pub enum LoginVerb {
     /// Refuse clients without a user of the cluster; first lists those that would be refused
     #[command(after_help = "Examples:\n  flotilla login require\n  flotilla login require --off")]
     Require(Requirement),
@@ -59,7 +39,7 @@ enum LoginVerb {
 }
 
 #[derive(Debug, Args)]
-struct Requirement {
+pub struct Requirement {
     /// Require it no longer
     #[arg(long, conflicts_with_all = ["force", "dry_run"])]
     off: bool,
@@ -71,10 +51,8 @@ struct Requirement {
     dry_run: bool,
 }
 
-pub async fn tls(options: TlsOptions) -> anyhow::Result<ExitCode> {
-    let address = &*options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result<ExitCode> {
+    match verb {
         TlsVerb::Init => {
             let changed = post(address, "/v1/tls/init", &json!({})).await?.json()?;
             say(format, &changed, "the cluster has a CA: give clients what `flotilla tls ca` prints")?;
@@ -99,10 +77,8 @@ pub async fn tls(options: TlsOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub async fn login(options: LoginOptions) -> anyhow::Result<ExitCode> {
-    let address = &*options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn login(address: &str, format: Format, verb: LoginVerb) -> anyhow::Result<ExitCode> {
+    match verb {
         LoginVerb::Require(wanted) => require(address, format, "login", "a login", &wanted).await?,
         LoginVerb::Status => status(address, format).await?,
     }

@@ -4,26 +4,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_core::config::units::show_duration;
 use node_core::groups::TransactionReport;
 use serde_json::json;
 
 use super::output::{Format, counted, list, pairs, print, time};
-use super::{Admin, Output, get, post, segment, terminal};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{get, post, segment, terminal};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List the transactions that are open or ending, with their age and topics
     #[command(after_help = "Examples:\n  flotilla transaction ls\n  flotilla transaction ls --all -o json")]
     Ls {
@@ -48,10 +38,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls { all } => {
             let response = get(address, &format!("/v1/transactions?all={all}")).await?;
             print(format, &response.json::<Vec<TransactionReport>>()?, |all| table(all))?;

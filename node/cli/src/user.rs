@@ -17,20 +17,10 @@ use super::acl::is_closed;
 use super::credentials::first_line;
 use super::output::{Format, note, print, table, warn};
 use super::security::{say, warn_of_lagging};
-use super::{Admin, Output, delete, get, post, segment};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{delete, get, post, segment};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List users
     #[command(after_help = "Examples:\n  flotilla user ls")]
     Ls,
@@ -109,7 +99,7 @@ enum Verb {
 
 /// Whose grant it is, and where it holds.
 #[derive(Debug, Args)]
-struct Place {
+pub struct Place {
     /// User name
     name: String,
     /// Virtual host
@@ -122,7 +112,7 @@ struct Place {
 
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-enum Role {
+pub enum Role {
     /// Only messages, at the ports for clients
     None,
     /// Also RabbitMQ's /api, as scalers need it
@@ -135,11 +125,9 @@ enum Role {
     Admin,
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &*options.admin.admin;
-    let format = options.output.output;
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
     let path = |name: &str| format!("/v1/users/{}", segment(name));
-    match options.verb {
+    match verb {
         Verb::Ls => ls(address, format).await?,
         Verb::Add { name, role, password_stdin, no_password } => {
             let password = if no_password { None } else { Some(new_password(password_stdin)?) };

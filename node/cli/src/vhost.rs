@@ -2,26 +2,16 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use node_core::queues::{QueueReport, VhostReport};
 use serde_json::{Value, json};
 
-use super::output::{print, table};
+use super::output::{Format, print, table};
 use super::queue::note_dropped;
-use super::{Admin, Output, delete, get, post, segment};
-
-#[derive(Debug, Args)]
-pub struct Options {
-    #[command(flatten)]
-    admin: Admin,
-    #[command(flatten)]
-    output: Output,
-    #[command(subcommand)]
-    verb: Verb,
-}
+use super::{delete, get, post, segment};
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+pub enum Verb {
     /// List virtual hosts
     #[command(after_help = "Examples:\n  flotilla vhost ls")]
     Ls,
@@ -39,10 +29,8 @@ enum Verb {
     },
 }
 
-pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let address = &*options.admin.admin;
-    let format = options.output.output;
-    match options.verb {
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
         Verb::Ls => {
             let vhosts: Vec<VhostReport> = get(address, "/v1/vhosts").await?.json()?;
             print(format, &vhosts, |vhosts| {
