@@ -1,11 +1,12 @@
-//! Writes a Fetch response (v4-18) as a list of slices for one vectored write: skeleton, patched headers, untouched
-//! bodies. Byte for byte what the codec writes for the same content (tested), without copying records.
+//! Writes a Fetch (v4-18) or ShareFetch response as a list of slices for one vectored write: skeleton, patched headers,
+//! untouched bodies. Byte for byte what the codec writes for the same content (tested), without copying records.
 //! Never: keeps fetch sessions, or sends null records (clients choke).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::batch::{Batch, HEADER_BYTES};
 use super::messages::fetch::NodeEndpoint;
+use super::messages::{ShareFetchResponse, share_fetch};
 use super::{ApiKey, BatchError, ErrorCode, Str, Uuid, frame};
 use crate::{Error, Result};
 
@@ -125,23 +126,37 @@ impl ServedBatch {
 /// # Errors
 /// [`Error::Encode`] for a version that is not served, a topic name above 32 KiB, or more than 2 GiB in all.
 pub fn encode_fetch_response(correlation_id: i32, version: i16, response: &FetchResponse) -> Result<Vec<Bytes>> {
-    let api = ApiKey::Fetch.api();
-    if !api.serves(version) {
-        return Err(Error::Encode(format!("Fetch has no version {version}")));
-    }
-    let head = BytesMut::with_capacity(skeleton_bytes(response));
-    let mut writer = Writer { version, flexible: api.is_flexible(version), head, cuts: Vec::new(), cut_bytes: 0 };
-    frame::put_response_head(&mut writer.head, correlation_id, api, version, 0)?;
+    let mut writer = Writer::begin(ApiKey::Fetch, correlation_id, version, skeleton_bytes(response))?;
     writer.response(response)?;
     writer.finish()
 }
 
+/// The same for ShareFetch. `batches` has the records of each partition of the response, in the same order; the
+/// partitions' own field `records` is not read.
+///
+/// # Errors
+/// As for Fetch.
+pub fn encode_share_fetch_response(
+    correlation_id: i32,
+    version: i16,
+    response: &ShareFetchResponse,
+    batches: &[Vec<ServedBatch>],
+) -> Result<Vec<Bytes>> {
+    let capacity = 64 + batches.iter().map(|batches| 128 + inline_bytes(batches)).sum::<usize>();
+    let mut writer = Writer::begin(ApiKey::ShareFetch, correlation_id, version, capacity)?;
+    writer.share_response(response, batches)?;
+    writer.finish()
+}
+
+/// Enough for what the skeleton holds of these batches.
+fn inline_bytes(batches: &[ServedBatch]) -> usize {
+    batches.iter().map(|batch| HEADER_BYTES + batch.body.len().min(INLINE_BODY_BYTES)).sum()
+}
+
 /// Enough for everything but the bodies that are sent as slices.
 fn skeleton_bytes(response: &FetchResponse) -> usize {
-    let partition = |p: &FetchedPartition| {
-        let inline: usize = p.batches.iter().map(|b| HEADER_BYTES + b.body.len().min(INLINE_BODY_BYTES)).sum();
-        96 + inline + 17 * p.aborted_transactions.as_ref().map_or(0, Vec::len)
-    };
+    let partition =
+        |p: &FetchedPartition| 96 + inline_bytes(&p.batches) + 17 * p.aborted_transactions.as_ref().map_or(0, Vec::len);
     let topic = |t: &FetchedTopic| 32 + t.name.len() + t.partitions.iter().map(partition).sum::<usize>();
     let endpoint = |e: &NodeEndpoint| 32 + e.host.len() + e.rack.as_ref().map_or(0, Str::len);
     64 + response.topics.iter().map(topic).sum::<usize>() + response.node_endpoints.iter().map(endpoint).sum::<usize>()
@@ -157,6 +172,16 @@ struct Writer {
 }
 
 impl Writer {
+    fn begin(key: ApiKey, correlation_id: i32, version: i16, capacity: usize) -> Result<Self> {
+        let api = key.api();
+        if !api.serves(version) {
+            return Err(Error::Encode(format!("{} has no version {version}", api.name)));
+        }
+        let mut head = BytesMut::with_capacity(capacity);
+        frame::put_response_head(&mut head, correlation_id, api, version, 0)?;
+        Ok(Self { version, flexible: api.is_flexible(version), head, cuts: Vec::new(), cut_bytes: 0 })
+    }
+
     fn response(&mut self, response: &FetchResponse) -> Result<()> {
         self.head.put_i32(response.throttle_time_ms);
         if self.version >= 7 {
@@ -204,12 +229,63 @@ impl Writer {
         if self.version >= 11 {
             self.head.put_i32(partition.preferred_read_replica);
         }
-        self.length(Some(partition.records_bytes()));
-        for batch in &partition.batches {
-            self.batch(batch);
-        }
+        self.records(&partition.batches);
         if self.flexible {
             self.partition_tags(partition);
+        }
+    }
+
+    fn share_response(&mut self, response: &ShareFetchResponse, batches: &[Vec<ServedBatch>]) -> Result<()> {
+        self.head.put_i32(response.throttle_time_ms);
+        self.head.put_i16(response.error_code);
+        self.nullable_string(response.error_message.as_ref())?;
+        self.head.put_i32(response.acquisition_lock_timeout_ms);
+
+        let mut batches = batches.iter();
+        self.length(Some(response.responses.len()));
+        for topic in &response.responses {
+            self.head.put_slice(&topic.topic_id.to_bytes());
+            self.length(Some(topic.partitions.len()));
+            for partition in &topic.partitions {
+                self.share_partition(partition, batches.next().map_or(&[][..], Vec::as_slice))?;
+            }
+            self.no_tags();
+        }
+
+        self.length(Some(response.node_endpoints.len()));
+        for endpoint in &response.node_endpoints {
+            self.endpoint(endpoint.node_id, &endpoint.host, endpoint.port, endpoint.rack.as_ref())?;
+        }
+        self.no_tags();
+        Ok(())
+    }
+
+    fn share_partition(&mut self, partition: &share_fetch::PartitionData, batches: &[ServedBatch]) -> Result<()> {
+        self.head.put_i32(partition.partition_index);
+        self.head.put_i16(partition.error_code);
+        self.nullable_string(partition.error_message.as_ref())?;
+        self.head.put_i16(partition.acknowledge_error_code);
+        self.nullable_string(partition.acknowledge_error_message.as_ref())?;
+        self.head.put_i32(partition.current_leader.leader_id);
+        self.head.put_i32(partition.current_leader.leader_epoch);
+        self.no_tags();
+
+        self.records(batches);
+        self.length(Some(partition.acquired_records.len()));
+        for acquired in &partition.acquired_records {
+            self.head.put_i64(acquired.first_offset);
+            self.head.put_i64(acquired.last_offset);
+            self.head.put_i16(acquired.delivery_count);
+            self.no_tags();
+        }
+        self.no_tags();
+        Ok(())
+    }
+
+    fn records(&mut self, batches: &[ServedBatch]) {
+        self.length(Some(batches.iter().map(ServedBatch::bytes).sum()));
+        for batch in batches {
+            self.batch(batch);
         }
     }
 
@@ -251,19 +327,30 @@ impl Writer {
         let outer = std::mem::take(&mut self.head);
         self.length(Some(endpoints.len()));
         for endpoint in endpoints {
-            self.head.put_i32(endpoint.node_id);
-            self.string(&endpoint.host)?;
-            self.head.put_i32(endpoint.port);
-            match &endpoint.rack {
-                Some(rack) => self.string(rack)?,
-                None => self.varint(0),
-            }
-            self.no_tags();
+            self.endpoint(endpoint.node_id, &endpoint.host, endpoint.port, endpoint.rack.as_ref())?;
         }
         let content = std::mem::replace(&mut self.head, outer);
         self.head.put_slice(&[1, 0]);
         self.varint(content.len());
         self.head.put_slice(&content);
+        Ok(())
+    }
+
+    fn endpoint(&mut self, node_id: i32, host: &Str, port: i32, rack: Option<&Str>) -> Result<()> {
+        self.head.put_i32(node_id);
+        self.string(host)?;
+        self.head.put_i32(port);
+        self.nullable_string(rack)?;
+        self.no_tags();
+        Ok(())
+    }
+
+    /// Only flexible versions have such a field.
+    fn nullable_string(&mut self, string: Option<&Str>) -> Result<()> {
+        match string {
+            Some(string) => self.string(string)?,
+            None => self.varint(0),
+        }
         Ok(())
     }
 

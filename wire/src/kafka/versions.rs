@@ -163,6 +163,13 @@ apis! {
     ConsumerGroupDescribe   = 69, 0..=1,  flexible 0,  advertised 0, false;
     ListConfigResources     = 74, 0..=1,  flexible 0,  advertised 0, false;
     DescribeTopicPartitions = 75, 0..=0,  flexible 0,  advertised 0, false;
+    ShareGroupHeartbeat     = 76, 1..=1,  flexible 0,  advertised 1, false;
+    ShareGroupDescribe      = 77, 1..=1,  flexible 0,  advertised 1, false;
+    ShareFetch              = 78, 1..=2,  flexible 0,  advertised 1, false;
+    ShareAcknowledge        = 79, 1..=2,  flexible 0,  advertised 1, false;
+    DescribeShareGroupOffsets = 90, 0..=1,  flexible 0,  advertised 0, false;
+    AlterShareGroupOffsets  = 91, 0..=0,  flexible 0,  advertised 0, false;
+    DeleteShareGroupOffsets = 92, 0..=0,  flexible 0,  advertised 0, false;
 }
 
 #[cfg(test)]

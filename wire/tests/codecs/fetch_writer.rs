@@ -1,9 +1,11 @@
-//! The hand-written Fetch response is byte for byte the codec's, for every version and content.
+//! The hand-written Fetch and ShareFetch responses are byte for byte the codec's, for every version and content.
 
 use bytes::Bytes;
 use wire::compression::Compression;
-use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, ServedBatch, encode_fetch_response};
-use wire::kafka::messages::{self, fetch};
+use wire::kafka::fetch_writer::{
+    FetchResponse, FetchedPartition, FetchedTopic, ServedBatch, encode_fetch_response, encode_share_fetch_response,
+};
+use wire::kafka::messages::{self, fetch, share_fetch};
 use wire::kafka::{ApiKey, BatchHeader, ErrorCode, Str, Uuid, batch};
 
 fn stored_batch(value_bytes: usize) -> Bytes {
@@ -159,4 +161,53 @@ fn bodies_are_not_copied() {
     assert_eq!(parts.len(), 3);
     assert_eq!(parts[1].as_ptr(), stored[batch::HEADER_BYTES..].as_ptr());
     assert!(encode_fetch_response(1, 3, &response).is_err() && encode_fetch_response(1, 19, &response).is_err());
+}
+
+#[test]
+fn a_share_fetch_agrees_with_the_codec_and_copies_no_large_body() {
+    let served = [partition(3, &[10, 600, 70_000, 1, 600]), partition(0, &[]), partition(4, &[511, 512])];
+    let data = |of: &FetchedPartition| share_fetch::PartitionData {
+        partition_index: of.partition,
+        error_code: 6,
+        acknowledge_error_code: 121,
+        acknowledge_error_message: Some(Str::from_static("not held")),
+        current_leader: share_fetch::LeaderIdAndEpoch { leader_id: 2, leader_epoch: 9, ..Default::default() },
+        records: Some(patched(of).concat().into()),
+        acquired_records: vec![
+            share_fetch::AcquiredRecords {
+                first_offset: 1,
+                last_offset: 40,
+                delivery_count: 3,
+                ..Default::default()
+            };
+            of.batches.len()
+        ],
+        ..Default::default()
+    };
+    let topic = |partitions: &[FetchedPartition]| share_fetch::ShareFetchableTopicResponse {
+        topic_id: Uuid::ONE,
+        partitions: partitions.iter().map(data).collect(),
+        ..Default::default()
+    };
+    let response = messages::ShareFetchResponse {
+        throttle_time_ms: 12,
+        error_code: 122,
+        acquisition_lock_timeout_ms: 30_000,
+        responses: vec![topic(&served[..2]), topic(&[]), topic(&served[2..])],
+        node_endpoints: vec![share_fetch::NodeEndpoint {
+            node_id: 2,
+            host: Str::from_static("h"),
+            port: 9092,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let batches = served.map(|partition| partition.batches);
+
+    for version in 1..=2 {
+        let parts = encode_share_fetch_response(77, version, &response, &batches).unwrap();
+        assert_eq!(parts.concat(), messages::encode_response(77, version, &response).unwrap(), "version {version}");
+        assert_eq!(parts.len(), 2 * 5 + 1, "five bodies are slices of their own");
+    }
+    assert!(encode_share_fetch_response(77, 0, &response, &batches).is_err());
 }

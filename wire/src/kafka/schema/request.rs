@@ -2,6 +2,7 @@
 
 use super::groups::request as groups;
 use super::security::request as security;
+use super::shares::request as shares;
 use super::transactions::request as transactions;
 use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, STR_ARRAY, UUID, array_of};
 use crate::bound::{Field, Kind, field};
@@ -305,5 +306,12 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::TxnOffsetCommit => transactions::OFFSET_COMMIT,
         ApiKey::DescribeTransactions => transactions::DESCRIBE,
         ApiKey::ListTransactions => transactions::LIST,
+        ApiKey::ShareGroupHeartbeat => shares::HEARTBEAT,
+        ApiKey::ShareGroupDescribe => shares::DESCRIBE,
+        ApiKey::ShareFetch => shares::FETCH,
+        ApiKey::ShareAcknowledge => shares::ACKNOWLEDGE,
+        ApiKey::DescribeShareGroupOffsets => shares::DESCRIBE_OFFSETS,
+        ApiKey::AlterShareGroupOffsets => shares::ALTER_OFFSETS,
+        ApiKey::DeleteShareGroupOffsets => shares::DELETE_OFFSETS,
     }
 }

@@ -2,17 +2,15 @@
 
 use super::groups::response as groups;
 use super::security::response as security;
+use super::shares::response as shares;
 use super::transactions::response as transactions;
-use super::{BOOL, I8, I16, I32, I32_ARRAY, I64, STR, UUID, array_of};
+use super::{BOOL, CURRENT_LEADER, I8, I16, I32, I32_ARRAY, I64, NODE_ENDPOINTS, STR, UUID, array_of};
 use crate::bound::{Field, Kind, field};
 use crate::kafka::ApiKey;
 
 const THROTTLE: Field = field("throttle time", I32);
 const ERROR: Field = field("error code", I16);
 const MESSAGE: Field = field("error message", STR).nullable(0);
-const CURRENT_LEADER: Kind = Kind::Struct(&[field("leader id", I32), field("leader epoch", I32)]);
-const NODE_ENDPOINTS: Kind =
-    array_of![field("node id", I32), field("host", STR), field("port", I32), field("rack", STR).nullable(0)];
 
 const PRODUCE: &[Field] = &[
     field(
@@ -489,5 +487,12 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::WriteTxnMarkers => transactions::WRITE_MARKERS,
         ApiKey::DescribeTransactions => transactions::DESCRIBE,
         ApiKey::ListTransactions => transactions::LIST,
+        ApiKey::ShareGroupHeartbeat => shares::HEARTBEAT,
+        ApiKey::ShareGroupDescribe => shares::DESCRIBE,
+        ApiKey::ShareFetch => shares::FETCH,
+        ApiKey::ShareAcknowledge => shares::ACKNOWLEDGE,
+        ApiKey::DescribeShareGroupOffsets => shares::DESCRIBE_OFFSETS,
+        ApiKey::AlterShareGroupOffsets => shares::ALTER_OFFSETS,
+        ApiKey::DeleteShareGroupOffsets => shares::DELETE_OFFSETS,
     }
 }

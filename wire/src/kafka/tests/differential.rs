@@ -77,6 +77,13 @@ fn request_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byte
         ApiKey::TxnOffsetCommit => through::<oracle::TxnOffsetCommitRequest>(version, body),
         ApiKey::DescribeTransactions => through::<oracle::DescribeTransactionsRequest>(version, body),
         ApiKey::ListTransactions => through::<oracle::ListTransactionsRequest>(version, body),
+        ApiKey::ShareGroupHeartbeat => through::<oracle::ShareGroupHeartbeatRequest>(version, body),
+        ApiKey::ShareGroupDescribe => through::<oracle::ShareGroupDescribeRequest>(version, body),
+        ApiKey::ShareFetch => through::<oracle::ShareFetchRequest>(version, body),
+        ApiKey::ShareAcknowledge => through::<oracle::ShareAcknowledgeRequest>(version, body),
+        ApiKey::DescribeShareGroupOffsets => through::<oracle::DescribeShareGroupOffsetsRequest>(version, body),
+        ApiKey::AlterShareGroupOffsets => through::<oracle::AlterShareGroupOffsetsRequest>(version, body),
+        ApiKey::DeleteShareGroupOffsets => through::<oracle::DeleteShareGroupOffsetsRequest>(version, body),
     }
 }
 
@@ -134,6 +141,13 @@ fn response_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byt
         ApiKey::TxnOffsetCommit => through::<oracle::TxnOffsetCommitResponse>(version, body),
         ApiKey::DescribeTransactions => through::<oracle::DescribeTransactionsResponse>(version, body),
         ApiKey::ListTransactions => through::<oracle::ListTransactionsResponse>(version, body),
+        ApiKey::ShareGroupHeartbeat => through::<oracle::ShareGroupHeartbeatResponse>(version, body),
+        ApiKey::ShareGroupDescribe => through::<oracle::ShareGroupDescribeResponse>(version, body),
+        ApiKey::ShareFetch => through::<oracle::ShareFetchResponse>(version, body),
+        ApiKey::ShareAcknowledge => through::<oracle::ShareAcknowledgeResponse>(version, body),
+        ApiKey::DescribeShareGroupOffsets => through::<oracle::DescribeShareGroupOffsetsResponse>(version, body),
+        ApiKey::AlterShareGroupOffsets => through::<oracle::AlterShareGroupOffsetsResponse>(version, body),
+        ApiKey::DeleteShareGroupOffsets => through::<oracle::DeleteShareGroupOffsetsResponse>(version, body),
     }
 }
 
@@ -157,6 +171,8 @@ fn is_beyond_oracle(api: ApiKey, version: i16) -> bool {
             | (ApiKey::InitProducerId, 6)
             | (ApiKey::DescribeLogDirs, 5)
             | (ApiKey::WriteTxnMarkers, 2)
+            | (ApiKey::ShareFetch | ApiKey::ShareAcknowledge, 2)
+            | (ApiKey::DescribeShareGroupOffsets, 1)
     )
 }
 

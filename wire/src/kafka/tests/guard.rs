@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::super::messages::{
     AnyRequest, AnyResponse, DescribeClusterResponse, FetchResponse, InitProducerIdResponse, ListOffsetsResponse,
-    MetadataResponse, list_offsets, metadata,
+    MetadataResponse, ShareAcknowledgeRequest, list_offsets, metadata, share_acknowledge,
 };
 use super::super::versions::{APIS, MAX_SMALL_REQUEST_BYTES};
 use super::super::{ApiKey, Str, Uuid, frame, schema};
@@ -90,6 +90,21 @@ fn the_measured_killers_are_cheap_errors() {
     topics.extend([1, 0].repeat(2_000_000));
     let topics = AnyRequest::decode(ApiKey::Metadata, 9, topics.into());
     assert!(matches!(topics, Err(Error::TooManyElements { what: "topics" })), "{topics:?}");
+}
+
+#[test]
+fn a_member_may_acknowledge_more_records_than_a_request_has_elements() {
+    let batch = share_acknowledge::AcknowledgementBatch {
+        acknowledge_types: vec![1; 2 * bound::MAX_ELEMENTS],
+        ..Default::default()
+    };
+    let partition =
+        share_acknowledge::AcknowledgePartition { acknowledgement_batches: vec![batch], ..Default::default() };
+    let topic = share_acknowledge::AcknowledgeTopic { partitions: vec![partition], ..Default::default() };
+    let request = AnyRequest::ShareAcknowledge(ShareAcknowledgeRequest { topics: vec![topic], ..Default::default() });
+
+    let parsed = frame::parse_request(request.encode(2, 1, None).unwrap().slice(4..)).unwrap();
+    assert_eq!(AnyRequest::decode(parsed.api, 2, parsed.body), Ok(request));
 }
 
 #[test]
