@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "A bound stops the work of a queue or a named cursor, as when hot keys fill the look-ahead of order by key, or Redis' strings are nearly full. `flotilla cluster health` names it, and says what to do."
           runbook: docs/runbook.md#a-bound-stops-a-queue
+      - alert: ShareGroupBlocked
+        expr: flotilla:findings{kind="share_group_blocked"} > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A share group gets no records from a partition, because a Redis group, a JetStream consumer or another cursor has its name there. `flotilla cluster health` names the cursor."
+          runbook: docs/runbook.md#a-share-group-gets-nothing
       # A node reports a transaction from half of its timeout on, so a Flink job with long checkpoints stays quiet.
       - alert: LongTransaction
         expr: max by (cluster_id, transactional_id, topic) (flotilla_long_transaction_seconds * on (job, instance) group_left (cluster_id) flotilla:node)
@@ -169,8 +176,8 @@ groups:
         expr: |
           max by (cluster_id, group, cursor, queue, topic) (
             (
-              label_replace(flotilla_consumer_lag_seconds{kind="kafka_group"}, "group", "$1", "consumer", "(.*)")
-              or label_replace(flotilla_consumer_lag_seconds{kind!~"kafka_group|queue"}, "cursor", "$1", "consumer", "(.*)")
+              label_replace(flotilla_consumer_lag_seconds{kind=~"kafka_group|share_group"}, "group", "$1", "consumer", "(.*)")
+              or label_replace(flotilla_consumer_lag_seconds{kind!~"kafka_group|share_group|queue"}, "cursor", "$1", "consumer", "(.*)")
               or label_replace(
                 flotilla_consumer_lag_seconds{kind="queue"}
                 and on (job, topic) max_over_time(flotilla_consumer_members{kind="queue"}[1d]) > 0,

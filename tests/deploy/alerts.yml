@@ -203,6 +203,19 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a share group finds its name taken
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="share_group_blocked"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="share_group_blocked"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ShareGroupBlocked", alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ShareGroupBlocked", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a transaction stays open, and an old one within its timeout is no alarm
     interval: 1m
     input_series:
@@ -358,6 +371,7 @@ tests:
     input_series:
       - *a1
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="kafka_group", consumer="g", topic="t"}', values: 301x9 }
+      - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="share_group", consumer="s", topic="t"}', values: 301x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="redis_group", consumer="r", topic="t"}', values: 301x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="jetstream_consumer", consumer="j", topic="t"}', values: 300x9 }
       - { series: 'flotilla_consumer_lag_seconds{job="pods", instance="a1", kind="queue", consumer="q", topic="q"}', values: 301x9 }
@@ -374,6 +388,7 @@ tests:
         eval_time: 5m
         exp_samples:
           - { labels: '{cluster_id="a", group="g"}', value: 1 }
+          - { labels: '{cluster_id="a", group="s"}', value: 1 }
           - { labels: '{cluster_id="a", cursor="r"}', value: 1 }
           - { labels: '{cluster_id="a", queue="q"}', value: 1 }
 

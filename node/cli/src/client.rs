@@ -10,6 +10,7 @@ mod group;
 mod login;
 mod member;
 mod producer;
+mod shares;
 mod transactions;
 
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
 use super::output::{UNKNOWN, known, print};
 use super::{Admin, Output, get, segment, terminal};
 
-const HEAD: [&str; 9] = ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS"];
+const HEAD: [&str; 10] = ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD"];
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -46,12 +46,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
     print(options.output.output, &consumers, |consumers| {
         let rows: Vec<_> = consumers.iter().map(row).collect();
-        terminal::table(HEAD, &rows, &["VHOST", "LOG-KIND"])
+        terminal::table(HEAD, &rows, &["VHOST", "LOG-KIND", "DEAD"])
     })?;
     Ok(response.warn_of_lack())
 }
 
-fn row(consumer: &ConsumerStatus) -> [String; 9] {
+fn row(consumer: &ConsumerStatus) -> [String; 10] {
     let of_log = |text: fn(&ConsumedLog) -> String| consumer.log.as_ref().map_or_else(|| "-".to_owned(), text);
     let at_least = |figure: String| if consumer.partial { format!("{figure}+{UNKNOWN}") } else { figure };
     let ephemeral = if consumer.ephemeral { ",ephemeral" } else { "" };
@@ -66,5 +66,6 @@ fn row(consumer: &ConsumerStatus) -> [String; 9] {
         known(consumer.waiting.map(|count| at_least(count.to_string()))),
         if consumer.kind == ConsumerKind::KafkaGroup { "-".to_owned() } else { known(consumer.in_flight) },
         known(consumer.lag_seconds.map(|seconds| at_least(format!("{seconds:.1}")))),
+        if consumer.kind.counts_dead() { known(consumer.dead) } else { "-".to_owned() },
     ]
 }

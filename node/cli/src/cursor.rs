@@ -112,7 +112,7 @@ enum Verb {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 struct Which {
     /// Stream, queue or topic
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -120,7 +120,7 @@ struct Which {
     /// Cursor name
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// Partition, if the topic has several
+    /// Partition, if the topic has several; without one, peek and redrive take all of a share group
     #[arg(long, short)]
     partition: Option<i32>,
 }
@@ -157,11 +157,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     match options.verb {
         Verb::Ls { stream } => return ls(at, stream).await,
         Verb::Describe(which) => print(at.format, &get(at.address, &at.path(&which, "")).await?.json()?, described)?,
-        Verb::Peek { which, from, limit } => {
-            let path = format!("{}&from={from}&limit={limit}", at.path(&which, "/messages"));
-            let messages: Vec<CursorMessage> = get(at.address, &path).await?.json()?;
-            print(at.format, &messages, |messages| peeked(messages))?;
-        }
+        Verb::Peek { which, from, limit } => peek(at, which, from, limit).await?,
         Verb::Create { which, from } => {
             let created = at.post(&which, "", json!({ "from": position(from)? })).await;
             let created: CursorMove = created.map_err(|error| anyhow!("{error:#}{}", hint(from)))?;
@@ -172,24 +168,70 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
         Verb::Set { which, rules } => set(at, &which, rules.into_iter().collect()).await?,
         Verb::Seek { which, to, dry_run } => seek(at, &which, to, dry_run).await?,
-        Verb::Redrive { which, limit, dry_run } => {
-            let redriven = at.post(&which, "/redrive", json!({ "limit": limit, "dry_run": dry_run })).await?;
-            print(at.format, &redriven, |CursorRedriven { revived, stayed }| {
-                let stays: String = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n")).collect();
-                format!("{revived} {}unread again\n{stays}", if dry_run { "would be " } else { "" })
-            })?;
-        }
+        Verb::Redrive { which, limit, dry_run } => redrive(at, which, limit, dry_run).await?,
         Verb::Rm { which, dry_run } => rm(at, &which, dry_run).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// An operator may change a JetStream consumer, which Redis' clients may not, and should know that it is one.
+/// An operator may change a JetStream consumer or a share group, which Redis' clients may not, and should know it.
 async fn note_kind(at: At<'_>, which: &Which) {
     let detail = get(at.address, &at.path(which, "")).await.and_then(|response| response.json::<NamedCursorDetail>());
-    if detail.is_ok_and(|detail| detail.cursor.leases) {
-        note(format!("{} is a JetStream consumer", which.name));
+    if let Ok(NamedCursorDetail { cursor, .. }) = detail
+        && cursor.leases
+    {
+        note(format!("{} is a {}", which.name, if cursor.share { "share group" } else { "JetStream consumer" }));
     }
+}
+
+/// The cursors of the share group `name` in a log, by partition.
+pub async fn of_share_group(address: &str, vhost: &str, log: &str, name: &str) -> anyhow::Result<Vec<NamedCursorReport>> {
+    let path = format!("/v1/cursors?vhost={}&stream={}", segment(vhost), segment(log));
+    let mut cursors: Vec<NamedCursorReport> = get(address, &path).await?.json()?;
+    cursors.retain(|cursor| cursor.share && cursor.name == name);
+    Ok(cursors)
+}
+
+/// Each partition of a share group, unless one is named; else the cursor itself, whose request then says what is wrong.
+async fn each_partition(at: At<'_>, which: Which) -> Vec<Which> {
+    let mut shares = Vec::new();
+    if which.partition.is_none() {
+        shares = of_share_group(at.address, at.vhost, &which.stream, &which.name).await.unwrap_or_default();
+    }
+    if shares.is_empty() {
+        return vec![which];
+    }
+    shares.iter().map(|cursor| Which { partition: Some(cursor.partition), ..which.clone() }).collect()
+}
+
+async fn peek(at: At<'_>, which: Which, from: i64, limit: usize) -> anyhow::Result<()> {
+    let partitions = each_partition(at, which).await;
+    let mut all = Vec::new();
+    let mut tables = Vec::new();
+    for which in &partitions {
+        let path = format!("{}&from={from}&limit={limit}", at.path(which, "/messages"));
+        let messages: Vec<CursorMessage> = get(at.address, &path).await?.json()?;
+        let title = which.partition.filter(|_| partitions.len() > 1).map(|index| format!("partition {index}\n"));
+        tables.push(format!("{}{}", title.unwrap_or_default(), peeked(&messages)));
+        all.extend(messages);
+    }
+    print(at.format, &all, |_| tables.join("\n"))
+}
+
+async fn redrive(at: At<'_>, which: Which, limit: u64, dry_run: bool) -> anyhow::Result<()> {
+    let mut all = CursorRedriven { revived: 0, stayed: BTreeMap::new() };
+    for which in each_partition(at, which).await {
+        let body = json!({ "limit": limit.saturating_sub(all.revived), "dry_run": dry_run });
+        let CursorRedriven { revived, stayed } = at.post(&which, "/redrive", body).await?;
+        all.revived += revived;
+        for (why, count) in stayed {
+            *all.stayed.entry(why).or_default() += count;
+        }
+    }
+    print(at.format, &all, |CursorRedriven { revived, stayed }| {
+        let stays: String = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n")).collect();
+        format!("{revived} {}unread again\n{stays}", if dry_run { "would be " } else { "" })
+    })
 }
 
 fn position(whence: Whence) -> anyhow::Result<SeekTo> {

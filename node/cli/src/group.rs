@@ -1,19 +1,20 @@
-//! `flotilla group`: shows the members, assignments and lag of consumer groups, and resets their committed offsets.
+//! `flotilla group`: shows the members, assignments and lag of consumer groups and share groups, and resets them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use model::controller::topology::DEFAULT_VHOST;
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::{
-    ConsumerGroup, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
+    ConsumerGroup, GroupMember, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
 };
 
 use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::whence::{offsets, understood, whence};
-use super::{Admin, Bootstrap, Output, get, post, segment};
+use super::{Admin, Bootstrap, Output, cursor, get, post, segment};
 use crate::client::Client;
 use crate::client_of;
 
@@ -31,7 +32,7 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List consumer groups with their members and lag
+    /// List consumer groups and share groups with their members and lag
     #[command(after_help = "Examples:\n  flotilla group ls")]
     Ls,
     /// Show the committed offset, lag and member of each partition
@@ -105,7 +106,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let admin = &options.admin.admin;
     match options.verb {
         Verb::Ls => return ls(admin, format).await,
-        Verb::Describe { group } => describe(format, &one(admin, &group).await?.into())?,
+        Verb::Describe { group } => describe(admin, format, &one(admin, &group).await?.into()).await?,
         Verb::Reset(reset) => self::reset(&client, format, reset).await?,
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
         Verb::Remove { group, member } => {
@@ -118,13 +119,25 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rm { groups } => {
             for group in groups {
                 let offsets = one(admin, &group).await?.partitions.len();
-                ensure_no_members(&group, client.members(&group).await?)?;
+                require_empty(&client, &group).await?;
                 client.delete_group(&group).await?;
                 told(format, &group, &[("offsets_removed", offsets)])?;
             }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses a group with members. Returns whether it is a share group.
+async fn require_empty(client: &Client, group: &str) -> anyhow::Result<bool> {
+    let of_share_group = client.share_members(group).await?;
+    let is_share = of_share_group.is_some();
+    let members = match of_share_group {
+        Some(members) => members,
+        None => client.members(group).await?,
+    };
+    ensure_no_members(group, members)?;
+    Ok(is_share)
 }
 
 async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
@@ -207,42 +220,78 @@ async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
     Ok(response.warn_of_lack())
 }
 
-fn describe(format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
-    print(format, shown, |ShownGroup { group, .. }| {
-        let tenths = |number: Option<f64>| known(number.map(|number| format!("{number:.1}")));
-        let row = |partition: &PartitionLag| {
-            [
-                format!("{}-{}", partition.topic, partition.partition),
-                partition.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
-                known(partition.end),
-                known(partition.lag),
-                tenths(partition.lag_seconds),
-                tenths(partition.growth_per_second),
-                partition.owner.clone().unwrap_or_else(|| "-".to_owned()),
-                partition.host.clone().unwrap_or_else(|| "-".to_owned()),
-            ]
-        };
-        let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
+async fn describe(admin: &str, format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
+    let group = &shown.group;
+    let tables = if group.is_share() { share_tables(admin, group).await } else { partition_table(group) };
+    print(format, shown, |_| {
         let members = counted(group.members.len() as u64, "member");
-        let title =
-            format!("{}: {}, {} protocol, {members}, lag {}\n", group.group, group.state, group.protocol, lag(shown));
-        title + &super::terminal::table(head, &group.partitions.iter().map(row).collect::<Vec<_>>(), &["GROWTH/S"])
+        format!("{}: {}, {} protocol, {members}, lag {}\n{tables}", group.group, group.state, group.protocol, lag(shown))
     })?;
     warn_of_unknown_lags(std::slice::from_ref(shown));
     Ok(())
 }
 
+/// `last` has the cells that depend on the kind of the group.
+fn partition_row(partition: &PartitionLag, last: [String; 2]) -> [String; 8] {
+    let tenths = |number: Option<f64>| known(number.map(|number| format!("{number:.1}")));
+    let [seventh, eighth] = last;
+    [
+        format!("{}-{}", partition.topic, partition.partition),
+        partition.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+        known(partition.end),
+        known(partition.lag),
+        tenths(partition.lag_seconds),
+        tenths(partition.growth_per_second),
+        seventh,
+        eighth,
+    ]
+}
+
+fn partition_table(group: &ConsumerGroup) -> String {
+    let row = |partition: &PartitionLag| {
+        let owner = [&partition.owner, &partition.host].map(|text| text.clone().unwrap_or_else(|| "-".to_owned()));
+        partition_row(partition, owner)
+    };
+    let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
+    super::terminal::table(head, &Vec::from_iter(group.partitions.iter().map(row)), &["GROWTH/S"])
+}
+
+/// A partition of a share group has no single owner, so the members have a table of their own.
+async fn share_tables(admin: &str, group: &ConsumerGroup) -> String {
+    let mut rows = Vec::new();
+    for partitions in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
+        let cursors = cursor::of_share_group(admin, DEFAULT_VHOST, &partitions[0].topic, &group.group).await;
+        let figures: BTreeMap<_, _> =
+            cursors.unwrap_or_default().into_iter().filter_map(|it| Some((it.partition, it.figures?))).collect();
+        for partition in partitions {
+            let figures = figures.get(&partition.partition);
+            rows.push(partition_row(partition, [figures.map(|it| it.pending), figures.map(|it| it.dead)].map(known)));
+        }
+    }
+    let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "PENDING", "DEAD"];
+
+    let member = |it: &GroupMember| [it.id.clone(), it.client_id.clone(), it.host.clone(), it.partitions.to_string()];
+    let members = table(["MEMBER", "CLIENT", "HOST", "PARTITIONS"], &Vec::from_iter(group.members.iter().map(member)));
+    format!("{}\n{members}", super::terminal::table(head, &rows, &["GROWTH/S"]))
+}
+
 /// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are
-/// those of `Groups::reset_group`, and both commit through `Groups::group_command`.
+/// those of `Groups::reset_group`.
 async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<()> {
     let Reset { group, topic, partition, to, dry_run } = reset;
     let partitions = client.chosen_partitions(&topic, &partition, false).await?;
-    ensure_no_members(&group, client.members(&group).await?)?;
+    let is_share = require_empty(client, &group).await?;
 
-    let before = client.committed(&group, &topic, &client.partitions(&topic, false).await?).await?;
+    let all = client.partitions(&topic, false).await?;
+    let before = match is_share {
+        true => client.share_starts(&group, &topic, &all).await?,
+        false => client.committed(&group, &topic, &all).await?,
+    };
     let starts = offsets(client, &topic, &partitions, Whence::At(SeekTo::Start)).await?;
     let after = offsets(client, &topic, &partitions, to).await?;
-    if !dry_run {
+    if !dry_run && is_share {
+        client.set_share_starts(&group, &topic, &after).await?;
+    } else if !dry_run {
         client.commit(&group, &topic, &after).await?;
     }
 

@@ -385,7 +385,8 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
     if let Some(form) = queue.known_kind().and_then(EntryForm::of) {
         let path = format!("/v1/cursors?vhost={}&stream={}", segment(at.vhost), segment(name));
         match get(at.address, &path).await.and_then(|answer| answer.json::<Vec<NamedCursorReport>>()) {
-            Ok(cursors) => {
+            Ok(mut cursors) => {
+                cursors.retain(|cursor| !cursor.share);
                 cursor_table = format!("\n{}", entries::cursors(form, &cursors));
                 described["cursors"] = json!(cursors);
             }

@@ -25,7 +25,7 @@ pub enum LogOperation {
     RedisExpire,
     /// FLUSHALL and FLUSHDB delete the log.
     RedisFlush,
-    /// A command that creates or changes a group, where a JetStream consumer has the group's name.
+    /// A command that creates or changes a group, where a JetStream consumer or a share group has its name.
     RedisUseConsumer,
     /// queue.delete, also through the management API.
     AmqpDelete,
@@ -98,7 +98,8 @@ impl fmt::Display for KindRefusal {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, name, operation } = self;
         let why = if *operation == LogOperation::RedisUseConsumer {
-            "has a JetStream consumer of this name, which only NATS' clients use: give the group another name"
+            "has a JetStream consumer or a Kafka share group of this name, which only its own clients use: give the \
+             group another name"
         } else if *operation == LogOperation::AmqpConsumeAsQueue {
             "is no queue, so a worker would skip its backlog and lose what it requeues: consume with x-stream-offset, \
              or give the queue another name"

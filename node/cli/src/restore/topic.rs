@@ -2,6 +2,7 @@
 //! Invariants: no existing topic is written to; each committed record is written once, to its partition, in its order,
 //! and outside any transaction; the new topic stamps and deletes nothing until all records are there.
 
+mod shares;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 
+use self::shares::{ShareStarts, saved_starts};
 use super::{Options, SOON_MS, TORN_WARNING, verify};
 use crate::client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
 use crate::client_of;
@@ -252,6 +254,7 @@ impl Target {
             batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
             bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
             has_user_ids: false,
+            share_starts: ShareStarts::default(),
             restored: Restored::default(),
         };
 
@@ -261,6 +264,8 @@ impl Target {
                 loaded.with_context(|| format!("partition {index}"))?;
             }
         }
+        // Before retention acts, so that every start lies within the log.
+        loader.share_starts.set(&self.client, &self.name).await;
         self.set_own_configs().await?;
 
         // Kafka's protocol tells a client nothing of its roles.
@@ -302,6 +307,7 @@ struct Loader<'a> {
     batch_bytes_max: usize,
     bar: ProgressBar,
     has_user_ids: bool,
+    share_starts: ShareStarts,
     restored: Restored,
 }
 
@@ -312,6 +318,10 @@ impl Loader<'_> {
         let committed = saved.folder.committed_producers(&saved.manifest, &saved.image, replay.machine())?;
         let aborted = replay.machine().open_transactions().filter(|open| !committed.contains(&open.producer.id));
         self.restored.aborted.extend(aborted.map(|open| (open.producer.id, open.begin.number)));
+
+        // The new offsets have no gaps, so a share group starts at the number of records before its old start.
+        let old_starts = saved_starts(replay.machine());
+        let mut new_starts = vec![0; old_starts.len()];
 
         let mut open = BatchBuilder::new(Compression::None);
         while let Some(mut live) = replay.next_batch()? {
@@ -338,7 +348,14 @@ impl Loader<'_> {
                 self.has_user_ids = self.has_user_ids || has_user_id(&record);
                 push(&mut open, record);
                 self.restored.records += 1;
+                for (new, (_, old)) in new_starts.iter_mut().zip(&old_starts) {
+                    *new += i64::from(offset < *old);
+                }
             }
+        }
+
+        for ((name, _), start) in old_starts.into_iter().zip(new_starts) {
+            self.share_starts.add(name, index, start);
         }
         Ok(self.send(index, open).await?)
     }

@@ -24,13 +24,13 @@ pub async fn list(request: &Request) -> Result<Page> {
     }
 
     // The lag stands beside the name, where a narrow window shows it.
-    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads", "#Members", "#Waiting", "#In flight"];
+    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads", "#Members", "#Waiting", "#In flight", "#Dead"];
     let mut listing = Listing::new(request, "page", heads);
     let consumers = listing.page(&consumers, |it| {
         let [records, age] = Key::lag(it.lag());
         let log = it.log.as_ref().map_or(Key::Unknown, |log| Key::text(&log.name));
-        let [members, waiting, in_flight] = [it.members, it.waiting, it.in_flight].map(Key::known);
-        [Key::text(&it.name), records, age, Key::text(it.kind.key()), log, members, waiting, in_flight]
+        let [members, waiting, in_flight, dead] = [it.members, it.waiting, it.in_flight, it.dead].map(Key::known);
+        [Key::text(&it.name), records, age, Key::text(it.kind.key()), log, members, waiting, in_flight, dead]
     });
 
     let rows =
@@ -51,7 +51,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 
 fn part_of(kind: ConsumerKind) -> &'static str {
     match kind {
-        ConsumerKind::KafkaGroup => "groups",
+        ConsumerKind::KafkaGroup | ConsumerKind::ShareGroup => "groups",
         ConsumerKind::Queue => "queues",
         ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor => "cursors",
     }
@@ -66,7 +66,7 @@ pub fn notices(lacks: &[String]) -> Markup {
 pub fn address(name: &str, kind: ConsumerKind, log: Option<&ConsumedLog>) -> String {
     let vhost = log.map_or(DEFAULT_VHOST, |log| log.vhost.as_str());
     match kind {
-        ConsumerKind::KafkaGroup => url("group", &[("group", name)]),
+        ConsumerKind::KafkaGroup | ConsumerKind::ShareGroup => url("group", &[("group", name)]),
         ConsumerKind::Queue => url("queue", &[("vhost", vhost), ("queue", name)]),
         ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor => {
             let stream = log.map_or("", |log| log.name.as_str());
@@ -114,5 +114,6 @@ fn counts(consumer: &ConsumerStatus) -> Markup {
     } else {
         known(consumer.in_flight.map(count))
     };
-    numbers(&[known(consumer.members.map(count)), known(waiting), in_flight])
+    let dead = if consumer.kind.counts_dead() { known(consumer.dead.map(count)) } else { ABSENT.to_owned() };
+    numbers(&[known(consumer.members.map(count)), known(waiting), in_flight, dead])
 }

@@ -39,7 +39,9 @@ pub async fn one(request: &Request) -> Result<Page> {
     let mut shown = vec![("Behind", lag_time(Lag::of_cursor(&cursor)))];
     shown.extend(counts(&cursor).map(|(label, number)| (label, known(number.map(count)))));
     let body = html! {
-        @if let Some(form) = EntryForm::of(kind) {
+        @if cursor.share {
+            p.notice.plain { "One partition of the share group " (link("group", &cursor.name)) "." }
+        } @else if let Some(form) = EntryForm::of(kind) {
             @let stream = url("queue", &[("vhost", &cursor.vhost), ("queue", &cursor.stream)]);
             p.notice.plain {
                 "A " (form.cursor_noun()) " of the " (kind.to_string()) " " a.name href=(stream) { (cursor.stream) } "."

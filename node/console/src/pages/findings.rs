@@ -60,6 +60,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
         ("long_transaction", _) => "transactions have held readers up for long",
+        ("share_group_blocked", _) => "partitions give a share group nothing",
         ("unacknowledged", _) => "queues have a message that stays unacknowledged",
         ("unconsumed", _) => "queues have messages and no consumer",
         ("node_down", _) => "nodes are down",

@@ -1,6 +1,8 @@
-//! A consumer group: offsets, the course of the lag, how partitions are shared, and who owns each.
+//! A consumer group: offsets, the course of the lag, how partitions are shared, and who owns each. A share group has
+//! a cursor in each partition instead of an owner.
 
 use maud::{Markup, html};
+use node_core::cursors::NamedCursorReport;
 use node_core::groups::{ConsumerGroup, PartitionLag};
 use node_core::monitor::{ChartTarget, Lag, lags_by_member};
 
@@ -9,8 +11,8 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::pictures::history;
 use crate::request::Request;
-use crate::text::{count, known, lag_records, lag_time, optional, rate, record_url, url};
-use crate::widgets::{ROWS, badge, button, card, figures, lag_cells, link, numbers};
+use crate::text::{count, cursor_url, known, lag_records, lag_time, optional, rate, record_url, url};
+use crate::widgets::{ROWS, badge, button, card, figures, incomplete, lag_cells, link, numbers};
 
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;
@@ -19,6 +21,11 @@ pub async fn one(request: &Request) -> Result<Page> {
     let group = request.group().await?;
     let charts = history(request, ChartTarget::Group(group.group.clone()), "Lag").await;
     let lag = Lag::of(&group.partitions);
+    let (members, partitions) = if group.is_share() {
+        (share_members(request, &group), Box::pin(share_cursors(request, &group)).await)
+    } else {
+        (members(request, &group), partitions(request, &group))
+    };
     let body = html! {
         (figures(&[
             ("Lag", lag_records(lag)),
@@ -28,11 +35,12 @@ pub async fn one(request: &Request) -> Result<Page> {
             ("State", group.state.trim_end_matches("Rebalance").to_owned()),
         ]))
         (charts)
-        (members(request, &group))
-        (partitions(request, &group))
+        (members)
+        (partitions)
     };
     let actions = [("rebalance-group", "Rebalance"), ("reset-group", "Reset offsets"), ("delete-group", "Delete")];
-    let controls = html! { @for (page, label) in actions { (button(&url(page, &[("group", &group.group)]), label)) } };
+    let offered = actions.into_iter().filter(|(page, _)| !group.is_share() || *page != "rebalance-group");
+    let controls = html! { @for (page, label) in offered { (button(&url(page, &[("group", &group.group)]), label)) } };
     Ok(Page::live("groups", &group.group, controls, body))
 }
 
@@ -92,6 +100,48 @@ fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
         }
     };
     card("Partitions", listing.table("The group reads no partitions.", rows))
+}
+
+fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
+    let mut listing = Listing::new(request, "members", ["Client", "#Partitions", "Host"]);
+    let members = listing.page(group.members.iter().enumerate(), |(_, member)| {
+        [Key::text(&member.client_id), Key::number(member.partitions), Key::text(&member.host)]
+    });
+    let rows = html! {
+        @for (index, member) in members {
+            tr {
+                td { (owner(group, index)) }
+                (numbers(&[count(member.partitions)]))
+                td { (member.host.trim_start_matches('/')) }
+            }
+        }
+    };
+    card("Members", listing.table("The group has no members.", rows))
+}
+
+/// The page of each cursor shows its records, and redrives the dead ones.
+async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
+    let all = request.rooms.queues.cursors().gather_cursors(&request.caller, None).await;
+    let counts = |cursor: &NamedCursorReport| [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead)];
+    let mut listing = Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "#Pending", "#Dead"]);
+    let cursors = listing.page(all.rows.iter().filter(|it| it.share && it.name == group.group), |cursor| {
+        let [records, age] = Key::lag(Lag::of_cursor(cursor));
+        let [pending, dead] = counts(cursor).map(Key::known);
+        [Key::text(&format!("{} {:010}", cursor.topic, cursor.partition)), records, age, pending, dead]
+    });
+    let rows = html! {
+        @for cursor in cursors {
+            tr {
+                td { a.name href=(cursor_url("cursor", cursor)) { (cursor.topic) "-" (cursor.partition) } }
+                (lag_cells(Lag::of_cursor(cursor)))
+                (numbers(&counts(cursor).map(|number| known(number.map(count)))))
+            }
+        }
+    };
+    html! {
+        (incomplete(all.lacks.as_deref()))
+        (card("Partitions", listing.table("The group has fetched from no partition.", rows)))
+    }
 }
 
 fn owner(group: &ConsumerGroup, index: usize) -> Markup {

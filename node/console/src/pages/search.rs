@@ -76,9 +76,10 @@ pub async fn page(request: &Request) -> Result<Page> {
     let mut search = Search { wanted: wanted.to_lowercase(), found: Vec::new() };
     search.offer_topology(&image);
     for group in &groups.rows {
-        search.offer(&group.group, "consumer group", "", || url("group", &[("group", &group.group)]));
+        let kind = if group.is_share() { "share group" } else { "consumer group" };
+        search.offer(&group.group, kind, "", || url("group", &[("group", &group.group)]));
     }
-    for cursor in &cursors.rows {
+    for cursor in cursors.rows.iter().filter(|cursor| !cursor.share) {
         let form = image.topic(&cursor.topic).and_then(|topic| EntryForm::of(image.kind_of(topic)));
         let kind = form.map_or("cursor", EntryForm::cursor_noun);
         search.offer(&cursor.name, kind, &cursor.stream, || cursor_url("cursor", cursor));

@@ -146,7 +146,7 @@ fn cursor_table(request: &Request, form: EntryForm, cursors: &Gathered<NamedCurs
     let (title, head) = if form == EntryForm::Redis { ("Groups", "Group") } else { ("Consumers", "Consumer") };
     let counts = |cursor: &NamedCursorReport| [cursor.figures.map(|it| it.unread), cursor.figures.map(|it| it.pending)];
     let mut listing = Listing::new(request, "cursors", [head, "#Lag", "#Behind", "#Unread", "#Pending"]);
-    let shown = listing.page(&cursors.rows, |cursor| {
+    let shown = listing.page(cursors.rows.iter().filter(|cursor| !cursor.share), |cursor| {
         let [records, age] = Key::lag(Lag::of_cursor(cursor));
         let [unread, pending] = counts(cursor).map(Key::known);
         [Key::text(&cursor.name), records, age, unread, pending]

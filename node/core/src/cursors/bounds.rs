@@ -1,18 +1,22 @@
 //! Which queues and named cursors are at a bound that stops their work. Each node answers for the logs that it leads,
 //! from what their loops have published, so a question wakes no loop and no sleeping log.
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::controller::topology::LogKind;
 use model::cursor::ackset::keys::HotLine;
 use model::limits::{CURSOR_BYTES_PUBLISHED, NAMED_CURSORS_MAX, QUEUE_HELD_MAX, STRINGS_PERCENT_WARNED};
 use model::stream::{Cursor, CursorRef, OrderedBy, Reply, StreamRefusal};
+use tokio::time::Instant;
 
-use super::{CURSOR, Cursors, Handle};
+use super::{CURSOR, Cursors, Handle, NamedCursor};
 use crate::peer::cursors::{CursorBound, ReachedBound};
 use crate::peer::requests::ReachedBounds;
 
 /// The bounds that one node's answer names. A spent budget may fill thousands of windows, and each key costs a read.
 const ANSWER_MAX: usize = 32;
+/// How long a share group counts as blocked after its last fetch.
+const NAME_TAKEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A reached bound whose keys are not read yet.
 struct Reached {
@@ -48,6 +52,16 @@ impl Cursors {
         reports
     }
 
+    /// Notes that a share group finds another protocol's cursor under its name, in a log that is led here.
+    pub(crate) fn note_name_taken(&self, cursor: &NamedCursor) {
+        let Some(handle) = self.0.leaders.lock().get(&cursor.stream.group()).cloned() else { return };
+        let mut cache = handle.of_named.cache();
+        if cache.taken_names.len() > NAMED_CURSORS_MAX {
+            cache.taken_names.clear();
+        }
+        cache.taken_names.insert(cursor.name.clone(), Instant::now());
+    }
+
     fn led_handles(&self) -> Vec<Arc<Handle>> {
         let mut handles: Vec<Arc<Handle>> = self.0.leaders.lock().values().cloned().collect();
         handles.retain(|handle| self.speaks_for(&handle.local));
@@ -75,6 +89,8 @@ impl Handle {
     fn reached(&self) -> Vec<Reached> {
         let full_windows = self.full_windows.lock().clone();
         let full_cursors = self.of_named.cache().full.clone();
+        let mut taken_names = self.of_named.cache().taken_names.clone();
+        taken_names.retain(|_, noted| noted.elapsed() < NAME_TAKEN_TIMEOUT);
         let mut all = Vec::new();
         if self.of_queue.shown().unacked >= QUEUE_HELD_MAX as u64 {
             all.push(self.at(CursorBound::Unacknowledged, None));
@@ -98,6 +114,14 @@ impl Handle {
                 let cursor = machine.stream().cursor_at(which);
                 if cursor.is_some_and(|cursor| cursor.owned_count() >= pending) {
                     all.push(self.at(CursorBound::Pending, cursor));
+                }
+            }
+            for name in taken_names.into_keys() {
+                let is_taken = machine.stream().cursor(&name).is_some_and(|(_, cursor)| cursor.share().is_none());
+                if is_taken || machine.stream().reader(&name).is_some() {
+                    let mut reached = self.at(CursorBound::Name, None);
+                    reached.report.cursor = Some(name);
+                    all.push(reached);
                 }
             }
         });

@@ -281,7 +281,7 @@ fn reached_bounds() -> Vec<ReachedBound> {
 }
 
 fn selection() -> Selection {
-    Selection { topic: Some(model::TopicId([7; 16])), name: Some("billing".to_owned()) }
+    Selection { topic: Some(model::TopicId([7; 16])), name: Some("billing".to_owned()), ..Selection::default() }
 }
 
 fn led_log() -> LedLog {
@@ -307,6 +307,7 @@ fn led_log() -> LedLog {
         has_leases: false,
         is_ephemeral: false,
         deliveries: None,
+        share_start: None,
     };
     LedLog { log: GROUP, cursors: vec![cursor], queue_lag_seconds: None, usage: None }
 }

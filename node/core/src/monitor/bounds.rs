@@ -24,6 +24,7 @@ pub(super) fn what(reached: &ReachedBound) -> String {
         CursorBound::Strings => format!(
             "Redis' strings use {STRINGS_PERCENT_WARNED}% of their bound or more, at which SET refuses new keys"
         ),
+        CursorBound::Name => format!("{subject} belongs to another protocol, so the share group of that name gets nothing there"),
     }
 }
 
@@ -37,6 +38,7 @@ pub(super) fn advice(reached: &ReachedBound) -> &'static str {
         CursorBound::Times => "Consume or purge its messages, or spread them over more queues.",
         CursorBound::Pending => "Have its consumers acknowledge, or remove unused cursors with `flotilla cursor rm`.",
         CursorBound::Strings => "Delete keys, or give them a shorter TTL. No key is ever evicted.",
+        CursorBound::Name => "Give the share group another name, or remove that cursor with `flotilla cursor rm`.",
     }
 }
 

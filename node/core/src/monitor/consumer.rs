@@ -1,5 +1,6 @@
-//! A consumer as lists, findings, charts and metrics see it: one row for a Kafka group on a topic, for the workers of
-//! a queue, or for a named cursor. Plain data, made here from what each room reports. Unknown is never zero.
+//! A consumer as lists, findings, charts and metrics see it: one row for a Kafka group or a share group on a topic,
+//! for the workers of a queue, or for another named cursor. Plain data, made here from what each room reports.
+//! Unknown is never zero.
 
 use std::fmt;
 
@@ -27,6 +28,8 @@ pub enum ConsumerKind {
     JetstreamConsumer,
     /// Any other named cursor.
     Cursor,
+    /// A share group of Kafka, which has a named cursor in each partition.
+    ShareGroup,
 }
 
 /// The log that a consumer reads.
@@ -59,6 +62,9 @@ pub struct ConsumerStatus {
     pub waiting: Option<u64>,
     /// The messages that a member has, and has not acknowledged. For a Kafka group only its members know them.
     pub in_flight: Option<u64>,
+    /// How many messages have ever died in a share group or a named cursor; null for other consumers.
+    #[serde(default)]
+    pub dead: Option<u64>,
     /// The age of the oldest message that is waiting or in flight, in seconds; 0 without one.
     pub lag_seconds: Option<f64>,
     /// Whether some messages could not be counted, so that `waiting` and `lag_seconds` are at most lower bounds.
@@ -104,7 +110,13 @@ impl ConsumerKind {
             Self::RedisGroup => "redis_group",
             Self::JetstreamConsumer => "jetstream_consumer",
             Self::Cursor => "cursor",
+            Self::ShareGroup => "share_group",
         }
+    }
+
+    /// Whether the consumer's dead messages are counted.
+    pub fn counts_dead(self) -> bool {
+        !matches!(self, Self::KafkaGroup | Self::Queue)
     }
 }
 
@@ -117,6 +129,7 @@ impl fmt::Display for ConsumerKind {
             Self::RedisGroup => "Redis group",
             Self::JetstreamConsumer => "JetStream consumer",
             Self::Cursor => "cursor",
+            Self::ShareGroup => "share group",
         })
     }
 }
@@ -163,6 +176,7 @@ impl ConsumerStatus {
             members: None,
             waiting: None,
             in_flight: None,
+            dead: None,
             lag_seconds: None,
             partial: true,
             ephemeral: false,
@@ -182,6 +196,7 @@ impl ConsumerStatus {
     /// A row for each topic that the group reads, or one without a log.
     pub(super) fn of_group(image: &Image, group: &ConsumerGroup) -> Vec<Self> {
         let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
+        let kind = if group.is_share() { ConsumerKind::ShareGroup } else { ConsumerKind::KafkaGroup };
         let row = |partitions: &[PartitionLag]| {
             let lag = Lag::of(partitions);
             let slowest = slowest.map(|(member, _)| member.client_id.clone());
@@ -191,7 +206,7 @@ impl ConsumerStatus {
                 lag_seconds: at_least(lag.ms, lag.partial).map(|ms| ms as f64 / 1_000.0),
                 partial: lag.partial,
                 details: Details { totals: Totals::of(partitions), slowest, ..Details::default() },
-                ..Self::unknown(&group.group, ConsumerKind::KafkaGroup)
+                ..Self::unknown(&group.group, kind)
             }
         };
 
@@ -205,6 +220,16 @@ impl ConsumerStatus {
             rows.push(row(&[]));
         }
         rows
+    }
+
+    /// Tells a share group's pending records from its waiting ones, by its cursors in the row's topic.
+    pub(super) fn add_share_cursors(&mut self, cursors: &[&NamedCursorReport]) {
+        let figures = || cursors.iter().filter_map(|cursor| cursor.figures);
+        let in_flight = figures().map(|figures| figures.in_flight()).sum();
+        self.partial |= figures().count() < cursors.len();
+        self.waiting = self.waiting.map(|unfinished| unfinished.saturating_sub(in_flight));
+        self.in_flight = at_least(in_flight, self.partial);
+        self.dead = at_least(figures().map(|figures| figures.dead).sum(), self.partial);
     }
 
     /// `None` if the queue has been deleted.
@@ -249,7 +274,8 @@ impl ConsumerStatus {
             row.partial = figures.unfiltered > 0;
             row.members = Some(figures.consumers);
             row.waiting = at_least(figures.unread.saturating_sub(figures.unfiltered), row.partial);
-            row.in_flight = Some(figures.pending.saturating_sub(figures.pending_without_record));
+            row.in_flight = Some(figures.in_flight());
+            row.dead = Some(figures.dead);
             row.lag_seconds = figures.lag_seconds;
             row.paused_until_ms = figures.paused_until_ms;
         }

@@ -11,10 +11,10 @@ use model::controller::Topic;
 use model::controller::topology::{LogKind, Queue};
 
 use super::Monitor;
-use super::consumer::ConsumerStatus;
+use super::consumer::{ConsumerKind, ConsumerStatus};
 use super::lag::SLOW_MS;
 use crate::access::Caller;
-use crate::cursors::{LogReports, QueueStats};
+use crate::cursors::{LogReports, NamedCursorReport, QueueStats};
 use crate::groups::ConsumerGroup;
 use crate::metrics::{ConsumerLabel, ConsumerRow};
 
@@ -120,7 +120,20 @@ impl Monitor {
             let lag_seconds = logs.queue_lags.get(&queue.partition_group).copied();
             rows.extend(ConsumerStatus::of_queue(&image, queue, *stats, lag_seconds));
         }
-        rows.extend(logs.cursors.iter().filter_map(|cursor| ConsumerStatus::of_cursor(&image, cursor)));
+
+        let mut shares = BTreeMap::<(&str, &str), Vec<&NamedCursorReport>>::new();
+        for cursor in &logs.cursors {
+            if cursor.share {
+                shares.entry((cursor.name.as_str(), cursor.topic.as_str())).or_default().push(cursor);
+            } else {
+                rows.extend(ConsumerStatus::of_cursor(&image, cursor));
+            }
+        }
+        for row in rows.iter_mut().filter(|row| row.kind == ConsumerKind::ShareGroup) {
+            let topic = row.log.as_ref().map_or("", |log| log.topic.as_str());
+            let cursors = shares.get(&(row.name.as_str(), topic)).cloned().unwrap_or_default();
+            row.add_share_cursors(&cursors);
+        }
         rows
     }
 }

@@ -10,7 +10,7 @@ use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
 use super::transactions::HeldPartition;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
-use crate::cursors::ReachedBound;
+use crate::cursors::{CursorBound, ReachedBound};
 
 /// How grave a finding is, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
@@ -66,6 +66,8 @@ pub enum Finding {
     OneReplica { topics: Vec<String> },
     /// A bound stops the work of a queue or of a named cursor.
     BoundReached { reached: ReachedBound },
+    /// A share group gets nothing from a partition, where a cursor of another protocol has its name.
+    ShareGroupBlocked { reached: ReachedBound },
     /// A transaction is open for half of its timeout and at least a minute. `held` has waited longest for it.
     LongTransaction { held: HeldPartition },
     /// The cluster is closed and not strict, so it serves some requests that no ACL allows.
@@ -85,7 +87,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 21] = [
+pub(super) const MEASURED: [FindingKind; 22] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -105,6 +107,7 @@ pub(super) const MEASURED: [FindingKind; 21] = [
     warning("two_replicas"),
     warning("one_replica"),
     warning("bound_reached"),
+    warning("share_group_blocked"),
     warning("long_transaction"),
     warning("lenient_rules"),
 ];
@@ -118,6 +121,13 @@ const fn warning(name: &'static str) -> FindingKind {
 }
 
 impl Finding {
+    pub(super) fn of_bound(reached: ReachedBound) -> Self {
+        match reached.bound {
+            CursorBound::Name => Self::ShareGroupBlocked { reached },
+            _ => Self::BoundReached { reached },
+        }
+    }
+
     pub fn kind(&self) -> FindingKind {
         match self {
             Self::Fork { .. } => problem("fork"),
@@ -139,6 +149,7 @@ impl Finding {
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
             Self::BoundReached { .. } => warning("bound_reached"),
+            Self::ShareGroupBlocked { .. } => warning("share_group_blocked"),
             Self::LongTransaction { .. } => warning("long_transaction"),
             Self::LenientRules => warning("lenient_rules"),
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
@@ -204,7 +215,7 @@ impl Finding {
             }
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
-            Self::BoundReached { reached } => bounds::what(reached),
+            Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::what(reached),
             Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
                 "the cluster is closed but not strict: a grant alone opens the streams of Redis and NATS".to_owned()
@@ -243,7 +254,7 @@ impl Finding {
             Self::OneReplica { .. } => {
                 "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
             }
-            Self::BoundReached { reached } => bounds::advice(reached),
+            Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::advice(reached),
             Self::LongTransaction { held } => return held.advice(),
             Self::LenientRules => {
                 "Once the upgrade is final, allow what `flotilla acl missing` lists, and run \
@@ -271,7 +282,7 @@ pub enum Backlog {
     Unacknowledged { vhost: String, queue: String, held_ms: u64 },
     /// A queue has this many ready messages and no consumer.
     Unconsumed { vhost: String, queue: String, messages: u64 },
-    /// A message has waited a minute for a named cursor, or for the workers of a queue.
+    /// A message has waited a minute for a named cursor, a share group, or the workers of a queue.
     ConsumerBehind { consumer: String, consumer_kind: ConsumerKind, log: ConsumedLog, lag: Lag, members: u64 },
     /// A message has waited a minute for a JetStream consumer that is paused until this time, in ms since 1970.
     ConsumerPaused { consumer: String, log: ConsumedLog, lag: Lag, until_ms: i64 },

@@ -36,7 +36,7 @@ impl Monitor {
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
-        let bounds = reached.into_iter().map(|reached| Finding::BoundReached { reached });
+        let bounds = reached.into_iter().map(Finding::of_bound);
         faults.chain(bounds).chain(long.into_iter().map(|held| Finding::LongTransaction { held })).collect()
     }
 
@@ -70,7 +70,7 @@ impl Monitor {
         health.ready.set(self.cluster.readiness().ready.into());
 
         let reached = self.queues.cursors().reached_bounds_here();
-        let mut reported: Vec<_> = reached.into_iter().map(|reached| Finding::BoundReached { reached }).collect();
+        let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });

@@ -32,7 +32,7 @@ impl Lag {
         let figures = cursor.figures.unwrap_or_default();
         let ms = (figures.lag_seconds.unwrap_or(0.0) * 1_000.0) as u64;
         let unread = figures.unread.saturating_sub(figures.unfiltered);
-        let records = unread + figures.pending.saturating_sub(figures.pending_without_record);
+        let records = unread + figures.in_flight();
         Self { ms, records, partial: figures.lag_seconds.is_none() || figures.unfiltered > 0 }
     }
 

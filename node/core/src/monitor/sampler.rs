@@ -100,7 +100,7 @@ impl Sample {
         // The charts of logs have their writes already.
         let mut charts = vec![(ChartTarget::Cluster, 0)];
         charts.extend(consumer.details.chart.clone().map(|chart| (chart, 0)));
-        if consumer.kind == ConsumerKind::KafkaGroup {
+        if matches!(consumer.kind, ConsumerKind::KafkaGroup | ConsumerKind::ShareGroup) {
             charts.push((ChartTarget::Group(consumer.name.clone()), at_least_zero(growth.written)));
         }
         for (chart, written) in charts {

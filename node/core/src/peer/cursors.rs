@@ -1,5 +1,5 @@
 //! What the leader of a log tells operators about its cursors. Plain data; the answers travel as `Report`s.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::named::is_default;
 use model::stream::{LeasesView, Usage};
@@ -14,6 +14,9 @@ use super::tools::{HotKey, RecordView};
 pub struct Selection {
     pub topic: Option<TopicId>,
     pub name: Option<String>,
+    /// Unless it is empty, only the cursors of share groups in these logs, without ages. From peer format 18 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shares_of: BTreeSet<GroupId>,
 }
 
 /// A consumer that waits for the messages of a log or holds some, or a cursor with leases.
@@ -51,6 +54,10 @@ pub struct LogCursor {
     /// Only a leader has them, and only of a named cursor with leases. From peer format 18 on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deliveries: Option<CursorDeliveries>,
+    /// Of a share group's cursor, the offset of its oldest unfinished record, or else of its next one. From peer
+    /// format 18 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub share_start: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +98,13 @@ pub struct CursorFigures {
     pub paused_until_ms: Option<i64>,
 }
 
+impl CursorFigures {
+    /// The pending messages that still have their record.
+    pub fn in_flight(&self) -> u64 {
+        self.pending.saturating_sub(self.pending_without_record)
+    }
+}
+
 /// A queue or a named cursor whose work a bound stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReachedBound {
@@ -122,6 +136,8 @@ pub enum CursorBound {
     Pending,
     /// The memory for the keys of Redis' strings, or the bytes of their values. Reported when it is nearly reached.
     Strings,
+    /// A log has one cursor of each name, and another protocol's has that of a share group.
+    Name,
 }
 
 /// The log of Redis' strings, as its leader has applied it.

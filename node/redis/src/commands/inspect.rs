@@ -113,7 +113,7 @@ async fn groups_of(client: &Client, stream: &Permit<Describe, StreamHandle>) -> 
     let offered = |view: NamedCursorView| {
         Some(Group { cursor: client.access().authorize_quietly(&caller, Describe, stream.cursor(&view.name))?, view })
     };
-    Ok(views.into_iter().filter_map(offered).collect())
+    Ok(views.into_iter().filter(|view| view.rules.share.is_none()).filter_map(offered).collect())
 }
 
 impl Group {

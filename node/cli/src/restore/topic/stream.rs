@@ -21,6 +21,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use wire::kafka::batch::Batch;
 
+use super::shares::{ShareStarts, saved_starts};
 use super::{Options, Saved, Target};
 use crate::client::{Client, ConfigChange};
 use crate::restore::{SOON_MS, STRINGS_WARNING};
@@ -220,7 +221,15 @@ impl Loader<'_> {
             contents.lift_deadlines();
         }
         let ended = self.send(LoadStep::End(contents)).await;
-        ended.with_context(|| format!("the stream is whole if it can be read; if it is sealed, {remedy}"))
+        ended.with_context(|| format!("the stream is whole if it can be read; if it is sealed, {remedy}"))?;
+
+        // The loaded cursor of a share group is closed, unless that group still exists and learns of the stream.
+        if let Some(target) = &self.target {
+            let mut starts = ShareStarts::default();
+            saved_starts(log.machine()).into_iter().for_each(|(group, offset)| starts.add(group, 0, offset));
+            starts.set(&target.client, &target.name).await;
+        }
+        Ok(())
     }
 
     async fn fill(&self, log: &mut SavedLog) -> anyhow::Result<()> {

@@ -222,6 +222,12 @@ impl Cursors {
         cursor: &Permit<AlterConfigs, NamedCursor>,
         changes: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, CursorError> {
+        if self.existing(cursor).await?.rules.share.is_some() {
+            return Err(CursorError::Refused(format!(
+                "{} is a share group, whose rules come from its configs: change those with Kafka's tools",
+                cursor.name
+            )));
+        }
         self.configure(caller, cursor, changes.into_iter().collect()).await.map_err(|error| cursor.failed(error))?;
         Ok(self.existing(cursor).await?.rules.named())
     }

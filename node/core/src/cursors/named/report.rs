@@ -60,6 +60,9 @@ pub struct NamedCursorReport {
     /// Whether the cursor goes with its client, as a watcher of a bucket does.
     #[serde(default)]
     pub ephemeral: bool,
+    /// Whether the cursor is one partition of a Kafka share group of its name.
+    #[serde(default)]
+    pub share: bool,
     #[serde(skip)]
     pub deliveries: Option<CursorDeliveries>,
 }
@@ -104,7 +107,7 @@ impl Cursors {
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }
-        let of = Selection { topic: only.map(|topic| topic.id), name: None };
+        let of = Selection { topic: only.map(|topic| topic.id), ..Selection::default() };
         let answers = self.ask_all(NamedCursors { of: of.clone() }).await;
         let answers: Vec<LedLog> = answers.into_iter().flatten().collect();
         let queue_lags = queue_lags(&answers);
@@ -131,7 +134,8 @@ impl Cursors {
     /// One cursor, if it exists. Only its leader is asked.
     pub(in crate::cursors) async fn report(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorReport>, AskError> {
         let log = cursor.stream.group();
-        let of = Selection { topic: Some(cursor.stream.queue().topic), name: Some(cursor.name.clone()) };
+        let topic = Some(cursor.stream.queue().topic);
+        let of = Selection { topic, name: Some(cursor.name.clone()), ..Selection::default() };
         let answer = self.ask_leader(log, NamedCursors { of }).await?;
         let led = answer.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
         Ok(reports(&self.image(), log, led.cursors, |_| true).pop())
@@ -155,13 +159,14 @@ impl Cursors {
     }
 
     pub(crate) async fn logs_led_here(&self, of: &Selection) -> Vec<LedLog> {
-        self.read_logs(of, ReportDepth::Ages).await
+        self.read_logs(of, if of.shares_of.is_empty() { ReportDepth::Ages } else { ReportDepth::Counts }).await
     }
 
     /// A leader without a majority knows only the last figures, so its log is left out.
     async fn read_logs(&self, of: &Selection, depth: ReportDepth) -> Vec<LedLog> {
         let mut locals = self.router.locals();
         locals.retain(|local| of.topic.is_none_or(|id| id == local.placement().id));
+        locals.retain(|local| of.shares_of.is_empty() || of.shares_of.contains(&local.group()));
 
         let has_ages = depth == ReportDepth::Ages;
         let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
@@ -169,7 +174,8 @@ impl Cursors {
         let mut room = ANSWER_BYTES_MAX;
         let mut logs = Vec::new();
         for local in locals.iter().filter(|local| self.speaks_for(local)) {
-            let Some(views) = views(local, of.name.as_deref()) else { continue };
+            let Some(mut views) = views(local, of.name.as_deref()) else { continue };
+            views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
             let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
             room = left;
 
@@ -195,7 +201,8 @@ impl Cursors {
     }
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
-        let leases = view.rules.leases.as_ref().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
+        let leases = view.rules.leases.as_ref().filter(|_| !view.leases.is_reader && view.rules.share.is_none());
+        let leases = leases.filter(|leases| !leases.is_unfinished())?;
         let has_lines = self.image().require(Level::V5).is_ok();
         let handle = self.0.leaders.lock().get(&local.group()).cloned().filter(|_| has_lines);
         // The subscribers of a push consumer stand in its line too.
@@ -340,6 +347,7 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
         has_leases: leases.is_some(),
         is_ephemeral,
         deliveries: None,
+        share_start: view.rules.share.as_ref().map(|_| view.oldest.unwrap_or(view.leases.delivered.next)),
     }
 }
 
@@ -411,6 +419,7 @@ fn reports(
         figures: cursor.figures,
         leases: cursor.has_leases,
         ephemeral: cursor.is_ephemeral,
+        share: cursor.share_start.is_some(),
         deliveries: cursor.deliveries,
     };
     cursors.into_iter().map(report).collect()

@@ -16,6 +16,8 @@ pub(in crate::cursors) struct LeaderCache {
     pub(super) ends: BTreeMap<Id, i64>,
     /// The cursors whose last take was refused for want of room, each with its number of pending messages then.
     pub(in crate::cursors) full: BTreeMap<CursorRef, usize>,
+    /// When share groups have last found their names taken by other cursors.
+    pub(in crate::cursors) taken_names: BTreeMap<String, Instant>,
     /// When consumers last asked and got nothing, which is not written; by their cursor and their name.
     pub(super) seen_ms: BTreeMap<(CursorRef, String), i64>,
     /// Until when each cursor that can expire is in use.
