@@ -1,6 +1,7 @@
 //! Delivers messages for every door, in two ways (ADR 022). In `queue`, the leader pushes and remembers who holds a
 //! message; in `named`, consumers take, and who holds a message is replicated. Each has a `leader`, and a `gateway` on
 //! the client's node. They share appends, dead letters and order by key. Never names a protocol.
+mod acquired;
 mod bounds;
 mod handle;
 mod keeper;
@@ -43,6 +44,8 @@ pub use crate::peer::streams::{
     TrimStrategy,
 };
 pub use crate::peer::streams::{IdleClaim, IdleMessage};
+pub use acquired::{Acquired, AcquiredRange};
+pub use named::gateway::acquisition::{AcquireRequest, ShareOutcome};
 pub use named::gateway::handover::Handover;
 pub use named::gateway::keyed::FoundKey;
 pub use named::gateway::lines::LinePlace;

@@ -2,6 +2,7 @@
 //! named cursors, `leases` what those with leases add, `lines` their waits, and `handover` the deliveries that reach
 //! no client.
 //! Invariant: a call is repeated, with later leaders too, until one answers or `LEADER_TIMEOUT` is over.
+pub(in crate::cursors) mod acquisition;
 mod cursor;
 mod deadlines;
 mod deletion;

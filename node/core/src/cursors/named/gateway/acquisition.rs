@@ -1,0 +1,105 @@
+//! The entries for a share group's cursor. Invariant: an acknowledgement, an acquisition and a dismissal are made once,
+//! and only if this node leads the log, since the next leader recalls all that the consumers hold.
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, join};
+use model::level::Level;
+use model::named::Named;
+use model::stream::{Acknowledgement, CursorRef, Rules, StreamRefusal};
+
+use super::StreamError;
+use crate::access::{Permit, Read};
+use crate::cursors::page::PAGE_BYTES;
+use crate::cursors::{
+    Acquired, ByteLimit, CursorStart, Cursors, Handle, Handover, LinePlace, NamedCursor, TakeRequest, Work,
+};
+use crate::peer::streams::{CallError, CursorCall};
+
+/// What a consumer asks for.
+#[derive(Clone, Copy)]
+pub struct AcquireRequest<'a> {
+    /// The most records. Unless `is_exact`, the rest of the last batch is acquired too, even beyond the cursor's limit
+    /// of pending messages.
+    pub count: usize,
+    pub is_exact: bool,
+    /// The most bytes of batches. With `at_least_one`, the first batch passes whatever its size.
+    pub bytes: usize,
+    pub at_least_one: bool,
+    /// One that does not want the rest, for all attempts of a request. After an attempt that has acquired nothing,
+    /// [`Cursors::wait_turn`] waits for unread or due records, and for freed locks.
+    pub place: &'a LinePlace,
+    /// Gives the records back uncounted, unless it is told that they are sent. Drop it before a dismissal.
+    pub handover: &'a Handover,
+}
+
+/// The two results of [`Cursors::acknowledge_and_acquire`]. `Unavailable` says that this node does not lead the log,
+/// or that the outcome is unknown; `NoCursor` that the cursor is missing; `Exists` that it is no share group's.
+#[derive(Debug)]
+pub struct ShareOutcome {
+    /// A success is committed.
+    pub acknowledged: Result<(), StreamError>,
+    pub acquired: Result<Acquired, StreamError>,
+}
+
+impl Cursors {
+    /// Both halves share an entry, and either may be empty. Never waits for records; cancel safe.
+    pub async fn acknowledge_and_acquire(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        consumer: &str,
+        acknowledgements: Vec<Acknowledgement>,
+        wanted: Option<AcquireRequest<'_>>,
+    ) -> ShareOutcome {
+        let (handle, which) = match self.led_share(cursor) {
+            Ok(found) => found,
+            Err(error) => return ShareOutcome { acknowledged: Err(error.clone()), acquired: Err(error) },
+        };
+        let acquiring = async {
+            match wanted {
+                Some(wanted) => self.acquire(&handle, which, consumer, wanted).await,
+                None => Ok(Acquired::default()),
+            }
+        };
+        let (acknowledged, acquired) = join(handle.acknowledge_held(which, consumer, acknowledgements), acquiring).await;
+        ShareOutcome { acknowledged: acknowledged.map_err(unserved), acquired: acquired.map_err(unserved) }
+    }
+
+    async fn acquire(
+        &self,
+        handle: &Arc<Handle>,
+        which: CursorRef,
+        consumer: &str,
+        wanted: AcquireRequest<'_>,
+    ) -> Result<Acquired, CallError> {
+        let AcquireRequest { count, is_exact, bytes, at_least_one, place, handover } = wanted;
+        let take = TakeRequest { consumer: consumer.to_owned(), count };
+        let fit = ByteLimit { bytes: bytes.min(PAGE_BYTES), overhead: 0, is_strict: !at_least_one && bytes < PAGE_BYTES };
+        let ticket = place.begin_take(count);
+        let token = rand::random();
+        todo!()
+    }
+
+    /// Makes the consumer's messages due, each with its delivery counted, and removes the consumer. The dismissal is
+    /// queued before the call returns, and the future only waits for its commit.
+    pub fn dismiss(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        consumer: &str,
+    ) -> BoxFuture<'static, Result<(), StreamError>> {
+        todo!()
+    }
+
+    /// Gives the cursor of this generation a new start and new rules in one entry, and leaves nothing pending. Works
+    /// through any node.
+    pub async fn replace(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        generation: u64,
+        from: CursorStart,
+        rules: Rules,
+    ) -> Result<(), StreamError> {
+        self.image.borrow().require(Level::V5)?;
+        let replace = CursorCall::Replace { generation, from, rules: Named(rules) };
+        self.change(&cursor.stream, cursor.call(replace)).await.map(drop)
+    }
+}
