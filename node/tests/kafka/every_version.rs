@@ -40,7 +40,8 @@ const GROUP_APIS: &[ApiKey] = &[
 ];
 
 fn is_tested_elsewhere(key: ApiKey) -> bool {
-    [GROUP_APIS, crate::kafka::login::APIS, crate::kafka::transactions::APIS].iter().any(|apis| apis.contains(&key))
+    use crate::kafka::{login, shares, transactions};
+    [GROUP_APIS, login::APIS, shares::APIS, transactions::APIS].iter().any(|apis| apis.contains(&key))
 }
 
 fn name() -> Str {

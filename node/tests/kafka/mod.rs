@@ -14,5 +14,6 @@ mod metadata;
 mod migration;
 mod produce;
 mod reassign;
+mod shares;
 mod three;
 mod transactions;

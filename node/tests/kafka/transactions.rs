@@ -27,7 +27,7 @@ use clients::{
     leader,
 };
 
-mod clients;
+pub mod clients;
 
 /// This module tests them in every version, because each request depends on the previous one.
 pub const APIS: &[ApiKey] = &[
