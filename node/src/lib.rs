@@ -10,7 +10,7 @@ pub mod run;
 pub use node_cli::{bench, client};
 pub use node_core::{
     access, actors, backup, base, cluster, config, cursors, groups, listening, log, metrics, monitor, peer, queues,
-    rooms, router, seams, subjects, tasks, telemetry,
+    rooms, router, seams, shares, subjects, tasks, telemetry,
 };
 pub use run::{Addresses, DOORS, Error, Node, run};
 pub use {

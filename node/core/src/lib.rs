@@ -24,6 +24,7 @@ pub mod router;
 pub mod run;
 pub mod seams;
 mod services;
+pub mod shares;
 pub mod subjects;
 pub mod tasks;
 pub mod telemetry;

@@ -10,6 +10,7 @@ use crate::groups::Groups;
 use crate::log::Log;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
+use crate::shares::Shares;
 use crate::subjects::Subjects;
 
 /// Cheap to clone.
@@ -23,6 +24,7 @@ pub struct Rooms {
     pub backups: Backups,
     pub monitor: Monitor,
     pub subjects: Subjects,
+    pub shares: Shares,
 }
 
 impl Rooms {
@@ -34,7 +36,8 @@ impl Rooms {
         let backups = Backups::new(cluster.clone());
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
-        Self { access, log, groups, queues, cluster, backups, monitor, subjects }
+        let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
+        Self { access, log, groups, queues, cluster, backups, monitor, subjects, shares }
     }
 }
 

@@ -188,6 +188,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         }
         Request::DeleteGroup(group) => {
             groups.delete_here(&group).await?;
+            rooms.shares.follow_deletion(&group).await;
             Response::Done
         }
 

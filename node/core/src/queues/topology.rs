@@ -195,7 +195,7 @@ impl Queues {
     }
 
     /// Brings this node's image up to date, by a command that changes nothing.
-    pub(super) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
+    pub(crate) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
         self.propose_topology(
             &Caller::owner(),
             TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost },

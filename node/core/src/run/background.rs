@@ -138,6 +138,7 @@ async fn survey(rooms: Rooms) {
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
         rooms.measure_disk_use();
         rooms.groups.check_open_rows();
+        rooms.shares.sweep();
         took = began.elapsed();
     }
 }

@@ -1,0 +1,161 @@
+//! Share groups (KIP-932): joins a group's coordinator to the named cursors that hold its progress, one for each
+//! partition. Delivers nothing by itself, and stores nothing.
+//! Invariant: a group records a topic before a cursor is opened in it, so a cursor that its group disowns may be closed.
+mod deletion;
+mod fetch;
+mod offsets;
+mod opening;
+mod session;
+mod sweep;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use model::controller::security::Resource;
+use model::coordinator::Code;
+use model::stream::{NamedCursorView, StreamRefusal};
+use tokio::time::{Instant, timeout};
+
+use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit};
+use crate::base::{Base, Error, PartitionRef};
+use crate::cluster::Cluster;
+use crate::cursors::{Cursors, NamedCursor, StreamError, StreamHandle};
+use crate::groups::{CoordinatorError, Groups, ShareGroupError};
+use crate::log::Log;
+use crate::queues::Queues;
+use crate::throttle::Throttle;
+
+pub use fetch::{AcquireLimit, PartitionRequest, PartitionResponse, ShareFetch, ShareHandover};
+pub use offsets::ShareOffset;
+pub use session::ShareSession;
+
+/// How long a request waits for the leader of one partition, and for the coordinator on its behalf.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum ShareError {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    /// `UnknownPartition`, `NotLeader` or `Timeout`. After the last two, a change may have been made.
+    #[error(transparent)]
+    Partition(#[from] Error),
+    #[error("topic {0} is internal, so no share group can read it")]
+    InternalTopic(String),
+    /// None of the partition's acknowledgements has taken effect.
+    #[error("the member does not hold one of these records, or its group does not allow renewing")]
+    NotHeld,
+    /// Also `GroupIdNotFound` and `NonEmptyGroup`.
+    #[error(transparent)]
+    Group(#[from] ShareGroupError),
+    #[error("a Redis group or a JetStream consumer has the share group's name in this log: use another group id")]
+    NameTaken,
+    #[error("the share group has no offsets in this topic")]
+    NoOffsets,
+    /// A bound of the cursor, its log or its node is reached. Nothing has changed.
+    #[error(transparent)]
+    Cursor(StreamError),
+}
+
+impl From<StreamError> for ShareError {
+    fn from(error: StreamError) -> Self {
+        match error {
+            StreamError::Deleted => Error::UnknownPartition.into(),
+            StreamError::Unavailable(_) => Error::Timeout.into(),
+            error => Self::Cursor(error),
+        }
+    }
+}
+
+impl From<Code> for ShareError {
+    fn from(code: Code) -> Self {
+        Self::Group(CoordinatorError::Refused(code).into())
+    }
+}
+
+/// A handle on the share groups; cheap to clone.
+#[derive(Clone)]
+pub struct Shares(Arc<Inner>);
+
+struct Inner {
+    log: Log,
+    cluster: Cluster,
+    groups: Groups,
+    queues: Queues,
+    last_session: AtomicU64,
+    /// When the controller last confirmed this node's image.
+    refreshed: tokio::sync::Mutex<Option<Instant>>,
+    last_sweep: sweep::LastSweep,
+    /// By group, the fetches that get nothing for a reason which no client is told.
+    stalls: Throttle,
+}
+
+impl Deref for Shares {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.log
+    }
+}
+
+impl Shares {
+    pub(crate) fn new(log: Log, cluster: Cluster, groups: Groups, queues: Queues) -> Self {
+        Self(Arc::new(Inner {
+            log,
+            cluster,
+            groups,
+            queues,
+            last_session: AtomicU64::new(0),
+            refreshed: tokio::sync::Mutex::default(),
+            last_sweep: sweep::LastSweep::default(),
+            stalls: Throttle::default(),
+        }))
+    }
+
+    fn access(&self) -> &Access {
+        self.0.cluster.access()
+    }
+
+    fn cursors(&self) -> &Cursors {
+        self.0.queues.cursors()
+    }
+
+    /// The group's cursor in a partition, which need not exist.
+    fn cursor_in(&self, group: &str, partition: PartitionRef) -> Result<NamedCursor, ShareError> {
+        let image = self.image();
+        let topic = image.topic_by_id(partition.topic).filter(|topic| !topic.is_hidden());
+        let topic = topic.ok_or(Error::UnknownPartition)?;
+        if topic.is_internal() {
+            return Err(ShareError::InternalTopic(topic.name.clone()));
+        }
+        Ok(StreamHandle::of_partition(&image, topic, partition.index).ok_or(Error::UnknownPartition)?.cursor(group))
+    }
+
+    /// As [`Self::cursor_in`], for a caller that may do `action` to the cursor.
+    fn cursor_for<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        group: &str,
+        partition: PartitionRef,
+    ) -> Result<Permit<A, NamedCursor>, ShareError> {
+        let cursor = self.cursor_in(group, partition);
+        if let Err(ShareError::InternalTopic(name)) = &cursor {
+            self.access().authorize(caller, Describe, Resource::topic(name))?;
+        }
+        Ok(self.access().authorize(caller, action, cursor?)?)
+    }
+
+    /// The cursor of this name as its confirmed leader has it, whichever protocol has opened it.
+    async fn view(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorView>, ShareError> {
+        match self.cursors().describe_cursor(&Permit::node(cursor.clone())).await {
+            Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(None),
+            view => Ok(Some(view?)),
+        }
+    }
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, ShareError>>) -> Result<T, ShareError> {
+    timeout(PARTITION_TIMEOUT, work).await.map_err(|_| Error::Timeout)?
+}

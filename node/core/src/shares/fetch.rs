@@ -1,0 +1,276 @@
+//! One request of a session: acknowledges, acquires and waits, on partitions that this node leads.
+//! Invariant: acquired records are given back uncounted, unless their [`ShareHandover`] learns that they are sent.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use model::stream::{Acknowledgement, StreamRefusal};
+use tokio::time::sleep;
+
+use super::ShareError;
+use super::session::{Holder, Member, ShareSession};
+use crate::access::{Caller, Permit, Read};
+use crate::base::{Error, Leader, PartitionRef};
+use crate::cursors::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor, ReadWatermark, StreamError};
+
+/// How often a waiting fetch tries a partition again for which it has no place in a line.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The result of acknowledgements that are not known to be committed.
+const UNDECIDED: ShareError = ShareError::Partition(Error::NotLeader { leader: Leader { node: None, epoch: -1 } });
+
+#[derive(Clone, Debug)]
+pub struct PartitionRequest {
+    pub partition: PartitionRef,
+    /// Ascending, without overlap. They succeed or fail together.
+    pub acknowledgements: Vec<Acknowledgement>,
+    pub is_fetched: bool,
+}
+
+#[derive(Debug)]
+pub struct PartitionResponse {
+    pub partition: PartitionRef,
+    /// A success is committed. The errors are those of `acquired`, `NotHeld` and `Cursor`.
+    pub acknowledged: Result<(), ShareError>,
+    /// Fails only with `Forbidden`, `InternalTopic`, `NotLeader` and `UnknownPartition`. Whatever else stands in the
+    /// way leaves it empty.
+    pub acquired: Result<Acquired, ShareError>,
+}
+
+/// What all partitions of a response may acquire together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AcquireLimit {
+    /// 0 only acknowledges. Unless `is_exact`, the rest of a batch is acquired too.
+    pub records: usize,
+    pub is_exact: bool,
+    /// Only the first batch of a response may exceed this.
+    pub bytes: usize,
+}
+
+/// The records of a response. Dropping it gives back those that are not sent.
+#[must_use]
+pub struct ShareHandover {
+    handovers: Vec<Handover>,
+    /// Dropped after the handovers.
+    _holder: Option<Arc<Holder>>,
+}
+
+impl ShareHandover {
+    pub fn note_sent(&self) {
+        self.handovers.iter().for_each(Handover::note_all_sent);
+    }
+}
+
+pub struct ShareFetch<'a> {
+    member: &'a Member,
+    caller: &'a Caller,
+    parts: Vec<Part>,
+    /// The changes of security under which the rights were last asked for.
+    changes: u64,
+    /// Dropped after the parts.
+    holder: Option<Arc<Holder>>,
+}
+
+struct Part {
+    is_fetched: bool,
+    acknowledgements: Vec<Acknowledgement>,
+    response: PartitionResponse,
+    /// While the partition may be asked for records.
+    line: Option<(Permit<Read, NamedCursor>, LinePlace)>,
+    /// Of the records in the response.
+    handover: Option<Handover>,
+}
+
+impl ShareSession {
+    /// The partitions are asked for records in this order.
+    pub fn fetch<'a>(&'a self, caller: &'a Caller, partitions: Vec<PartitionRequest>) -> ShareFetch<'a> {
+        let parts = partitions.into_iter().map(Part::new).collect();
+        ShareFetch { member: &self.member, caller, parts, changes: 0, holder: self.holder() }
+    }
+}
+
+impl ShareFetch<'_> {
+    /// Makes one attempt, which never waits for records. The first carries the acknowledgements.
+    pub async fn acquire(&mut self, limit: AcquireLimit) {
+        let (member, caller) = (self.member, self.caller);
+        let access = member.shares.access();
+        self.changes = access.changes();
+        if limit.records == 0 {
+            self.parts.iter_mut().for_each(|part| part.is_fetched = false);
+        }
+
+        // All acknowledgements commit side by side, and the first partition's share an entry with its acquisition.
+        let first = self.parts.iter().position(|part| part.is_fetched);
+        let beginnings = self.parts.iter_mut().enumerate().map(|(place, part)| {
+            part.begin(member, caller, if Some(place) == first { limit } else { AcquireLimit::default() })
+        });
+        join_all(Vec::from_iter(beginnings)).await;
+
+        let mut left = limit;
+        for (place, part) in self.parts.iter_mut().enumerate() {
+            if Some(place) != first
+                && let Some((cursor, _)) = &part.line
+                && left.records > 0
+                && (left.bytes > 0 || left.records == limit.records)
+            {
+                let cursor = cursor.clone();
+                part.exchange(member, &cursor, left, left.records == limit.records).await;
+            }
+            if let Ok(acquired) = &part.response.acquired {
+                left.records = left.records.saturating_sub(acquired.count());
+                left.bytes = left.bytes.saturating_sub(acquired.batches.iter().map(|batch| batch.bytes.len()).sum());
+            }
+        }
+
+        // A commit takes time, in which the session or a right may have ended.
+        if member.ended.initialized() || access.changes() != self.changes {
+            for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
+                part.give_back(Ok(Acquired::default()));
+            }
+        }
+    }
+
+    /// Whether the response should go now, instead of after [`Self::wait`] and another attempt.
+    pub fn is_due(&self) -> bool {
+        let here = Some(self.member.shares.node_id());
+        let is_due = |part: &Part| match &part.response.acquired {
+            Ok(_) => part.handover.is_some(),
+            // A leader without a quorum names itself. An immediate response would make the client spin.
+            Err(ShareError::Partition(Error::NotLeader { leader })) => leader.node != here,
+            Err(_) => true,
+        };
+        self.member.ended.initialized()
+            || self.parts.iter().all(|part| !part.is_fetched)
+            || self.parts.iter().any(is_due)
+    }
+
+    /// Waits until another attempt may find records, or lack a right, or until the session ends. Cancel safe.
+    pub async fn wait(&self) {
+        let shares = &self.member.shares;
+        let mut turns = FuturesUnordered::new();
+        for (cursor, place) in self.parts.iter().filter_map(|part| part.line.as_ref()) {
+            turns.push(shares.cursors().wait_turn(cursor, place, ReadWatermark::default()));
+        }
+        let retries = self.parts.iter().any(|part| part.is_fetched && part.line.is_none());
+        tokio::select! {
+            biased;
+            _ended = self.member.ended.wait() => {}
+            () = shares.access().changed_since(self.changes) => {}
+            Some(_turn) = turns.next() => {}
+            () = sleep(RETRY_INTERVAL), if retries => {}
+        }
+    }
+
+    /// One response for each partition of the request, in that order.
+    pub fn finish(self) -> (Vec<PartitionResponse>, ShareHandover) {
+        let mut responses = Vec::with_capacity(self.parts.len());
+        let mut handovers = Vec::new();
+        for part in self.parts {
+            responses.push(part.response);
+            handovers.extend(part.handover);
+        }
+        (responses, ShareHandover { handovers, _holder: self.holder })
+    }
+}
+
+impl Part {
+    fn new(request: PartitionRequest) -> Self {
+        let PartitionRequest { partition, acknowledgements, is_fetched } = request;
+        let acknowledged = if acknowledgements.is_empty() { Ok(()) } else { Err(UNDECIDED) };
+        let response = PartitionResponse { partition, acknowledged, acquired: Ok(Acquired::default()) };
+        Self { is_fetched, acknowledgements, response, line: None, handover: None }
+    }
+
+    fn give_back(&mut self, instead: Result<Acquired, ShareError>) {
+        self.handover = None;
+        self.response.acquired = instead;
+    }
+
+    /// Checks the rights, the leader and the cursor, and sends the acknowledgements.
+    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit) {
+        let Member { shares, group, .. } = member;
+        let partition = self.response.partition;
+        let led = shares.cursor_for(caller, Read, group, partition).and_then(|cursor| {
+            shares.0.log.led(partition, None)?;
+            Ok(cursor)
+        });
+        let cursor = match led {
+            Ok(cursor) => cursor,
+            Err(error) => return self.refuse(member, error),
+        };
+
+        self.give_back(Ok(Acquired::default()));
+        let fetches = self.is_fetched && !member.ended.initialized();
+        if !member.prepare(&cursor, partition, fetches).await || !fetches {
+            self.line = None;
+        } else if self.line.is_none() {
+            self.line = Some((cursor.clone(), shares.cursors().line_place(&cursor, false)));
+        }
+        self.exchange(member, &cursor, limit, true).await;
+    }
+
+    fn refuse(&mut self, member: &Member, error: ShareError) {
+        if error == ShareError::Partition(Error::UnknownPartition) {
+            member.forget(self.response.partition);
+        }
+        if !std::mem::take(&mut self.acknowledgements).is_empty() {
+            self.response.acknowledged = Err(error.clone());
+        }
+        self.line = None;
+        self.give_back(if self.is_fetched { Err(error) } else { Ok(Acquired::default()) });
+    }
+
+    /// Sends the acknowledgements that are left, and acquires if the partition has a place in the line.
+    async fn exchange(
+        &mut self,
+        member: &Member,
+        cursor: &Permit<Read, NamedCursor>,
+        limit: AcquireLimit,
+        at_least_one: bool,
+    ) {
+        let cursors = member.shares.cursors();
+        let acknowledgements = std::mem::take(&mut self.acknowledgements);
+        let acknowledges = !acknowledgements.is_empty();
+        let handover = cursors.handover();
+        let AcquireLimit { records: count, is_exact, bytes } = limit;
+        let place = self.line.as_ref().map(|(_, place)| place).filter(|_| count > 0);
+        let wanted =
+            place.map(|place| AcquireRequest { count, is_exact, bytes, at_least_one, place, handover: &handover });
+        if !acknowledges && wanted.is_none() {
+            return;
+        }
+
+        let outcome = cursors.acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted).await;
+        if acknowledges {
+            self.response.acknowledged = outcome.acknowledged.map_err(|error| unacknowledged(member, cursor, error));
+        }
+        match outcome.acquired {
+            Ok(acquired) if acquired.ranges.is_empty() => {}
+            Ok(acquired) => {
+                self.response.acquired = Ok(acquired);
+                self.handover = Some(handover);
+            }
+            // The next attempt finds out whether the leader has changed, or the cursor must be opened again.
+            Err(error) => {
+                self.line = None;
+                match error {
+                    StreamError::Refused(StreamRefusal::NoCursor | StreamRefusal::Exists) => {
+                        member.note_closed(self.response.partition, Duration::ZERO);
+                    }
+                    StreamError::Unavailable(_) => {}
+                    error => member.note_stall(cursor, &error.into()),
+                }
+            }
+        }
+    }
+}
+
+fn unacknowledged(member: &Member, cursor: &NamedCursor, error: StreamError) -> ShareError {
+    use StreamRefusal::{Exists, Invalid, NoCursor, NotHeld};
+    match error {
+        StreamError::Refused(NotHeld | NoCursor | Exists | Invalid(_)) => ShareError::NotHeld,
+        StreamError::Unavailable(_) => Error::NotLeader { leader: member.shares.leader(cursor.stream.group()) }.into(),
+        error => error.into(),
+    }
+}

@@ -1,0 +1,153 @@
+//! Opens a share group's cursor, and makes its rules of the group's configs.
+//! Invariant: a cursor is read before the coordinator is asked, so a late answer never replaces a newer group's cursor.
+use std::time::Duration;
+
+use model::config::share::OffsetReset;
+use model::controller::Image;
+use model::coordinator::Code;
+use model::coordinator::share::{ReadTopic, ShareChange, ShareSummary};
+use model::stream::{Leases, Rules, ShareRules, StreamRefusal};
+use tokio::time::{Instant, timeout};
+
+use super::{ShareError, Shares};
+use crate::access::{Permit, Read};
+use crate::base::{Error, PartitionRef};
+use crate::cursors::{CursorStart, NamedCursor, SeekTo, StreamError};
+
+/// How often an opening begins again because another has changed the cursor meanwhile.
+const ATTEMPTS_MAX: usize = 3;
+/// How long the controller's word holds that the image is up to date, and how long an opening waits for it.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where a group reads on.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    /// Where its cursor is, or else where its configs say. Only for the partition's leader.
+    Resume,
+    /// Refused if the group has members.
+    At(i64),
+}
+
+/// The rules of the cursors of the group that was created with `group_index`.
+fn rules_of(image: &Image, group: &str, group_index: u64) -> Rules {
+    let settings = image.share_settings(group);
+    let leases = Leases { ack_wait_ms: vec![settings.lock_ms], pending_max: settings.locks_max, ..Leases::default() };
+    let share = ShareRules {
+        group_index,
+        reads_uncommitted: settings.reads_uncommitted,
+        can_renew: settings.can_renew,
+        letters_have_value: settings.letters_have_value,
+    };
+    Rules {
+        delivery_limit: Some(settings.delivery_limit),
+        dead_letter_topic: settings.dead_letter_topic,
+        ordered_by: settings.ordered_by,
+        pins: settings.pins,
+        leases: Some(Box::new(leases)),
+        share: Some(Box::new(share)),
+    }
+}
+
+impl Shares {
+    /// Returns once the partition has a cursor of the living group, whose start is committed.
+    pub(super) async fn open(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        partition: PartitionRef,
+        start: Start,
+    ) -> Result<(), ShareError> {
+        for _ in 0..ATTEMPTS_MAX {
+            match self.try_open(cursor, partition, start).await {
+                Err(ShareError::Cursor(StreamError::Refused(StreamRefusal::Exists | StreamRefusal::NoCursor))) => {}
+                opened => return opened,
+            }
+        }
+        Err(Error::Timeout.into())
+    }
+
+    async fn try_open(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        partition: PartitionRef,
+        start: Start,
+    ) -> Result<(), ShareError> {
+        let known = self.view(cursor).await?;
+        if known.as_ref().is_some_and(|known| known.rules.share.is_none()) {
+            return Err(ShareError::NameTaken);
+        }
+        let group = self.record_topic(&cursor.name, partition).await?;
+        let index = group.state.index;
+        match start {
+            Start::Resume if known.as_ref().is_some_and(|known| known.rules.group_index() == Some(index)) => {
+                return Ok(());
+            }
+            Start::At(_) if group.members > 0 => return Err(Code::NonEmptyGroup.into()),
+            Start::Resume | Start::At(_) => {}
+        }
+
+        // A cluster without a controller still opens cursors, by the configs that this node knows.
+        let _or_as_known = timeout(REFRESH_TIMEOUT, self.refresh_image()).await;
+        let from = CursorStart::Offset(match start {
+            Start::Resume => self.first_offset(&cursor.name, &group, partition).await?,
+            Start::At(offset) => offset,
+        });
+        let rules = rules_of(&self.image(), &cursor.name, index);
+        match known {
+            Some(known) => Ok(self.cursors().replace(cursor, known.generation, from, rules).await?),
+            None => Ok(self.cursors().open_with(cursor, from, rules, None).await?),
+        }
+    }
+
+    async fn record_topic(&self, group: &str, partition: PartitionRef) -> Result<ShareSummary, ShareError> {
+        let partitions = self.image().topic_by_id(partition.topic).ok_or(Error::UnknownPartition)?.partitions.len();
+        let topic = ReadTopic { id: partition.topic, partitions: partitions as i32 };
+        Ok(self.0.groups.change_share_group(group, ShareChange::RecordTopic(topic)).await?)
+    }
+
+    async fn first_offset(&self, name: &str, group: &ShareSummary, partition: PartitionRef) -> Result<i64, Error> {
+        let is_added = group.state.topic(partition.topic).is_some_and(|topic| partition.index.0 >= topic.partitions);
+        let position = match self.image().share_settings(name).reset {
+            // All records of such a partition are younger than the group's start.
+            _ if is_added => SeekTo::Start,
+            OffsetReset::Earliest => SeekTo::Start,
+            OffsetReset::Latest => SeekTo::End,
+            OffsetReset::ByDuration { ms } => SeekTo::TimeMs(self.clock().wall_ms().saturating_sub(ms).max(0)),
+        };
+        let local = self.0.log.led(partition, None)?;
+        self.0.log.offset_of(&local, position).await
+    }
+
+    /// Copies the group's configs into the rules of its cursor in a local replica, if they differ.
+    pub(super) async fn copy_configs(&self, cursor: &Permit<Read, NamedCursor>) -> Result<(), ShareError> {
+        let newer_rules = || {
+            let local = self.router.local(cursor.stream.group())?;
+            let known = local.raft().partition(|machine| {
+                let (which, known) = machine.stream().cursor(&cursor.name)?;
+                Some((which.generation, known.rules().clone()))
+            });
+            let (generation, known) = known.flatten()?;
+            let rules = rules_of(&self.image(), &cursor.name, known.group_index()?);
+            (rules != known).then_some((generation, rules))
+        };
+
+        // A node that has just started may have older configs than the cursor. They could unpin records, or let
+        // messages die without their letters.
+        if newer_rules().is_some()
+            && self.refresh_image().await
+            && let Some((generation, rules)) = newer_rules()
+        {
+            self.cursors().replace_rules(cursor, generation, rules).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the image was up to date a moment ago. Callers that come together share one command.
+    async fn refresh_image(&self) -> bool {
+        let mut refreshed = self.0.refreshed.lock().await;
+        if refreshed.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
+            *refreshed = self.0.queues.refresh_topology().await.ok().map(|()| Instant::now());
+        }
+        refreshed.is_some()
+    }
+}

@@ -1,0 +1,148 @@
+//! A member's session with this node: the consumer that holds its records, and the cursors that it has found in order.
+//! Invariant: each session has a consumer of its own, so the late end of one releases nothing of the member's next.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::SetOnce;
+use tokio::time::Instant;
+
+use super::opening::Start;
+use super::{ShareError, Shares, in_time};
+use crate::access::{Permit, Read};
+use crate::base::PartitionRef;
+use crate::cursors::NamedCursor;
+
+/// How long a session leaves a partition alone whose cursor it could not open.
+const REOPEN_DELAY: Duration = Duration::from_millis(500);
+
+/// Dropping a session without [`Self::end`] releases nothing.
+pub struct ShareSession {
+    pub(super) member: Arc<Member>,
+    /// Until the end.
+    holder: Mutex<Option<Arc<Holder>>>,
+}
+
+pub(super) struct Member {
+    pub(super) shares: Shares,
+    pub(super) group: String,
+    pub(super) consumer: String,
+    pub(super) ended: SetOnce<()>,
+    cursors: Mutex<BTreeMap<PartitionRef, CursorState>>,
+}
+
+#[derive(Clone, Copy)]
+enum CursorState {
+    /// The coordinator has confirmed the cursor, and its rules were compared with this version of the image.
+    Open {
+        image_version: u64,
+    },
+    Closed {
+        retry_at: Instant,
+    },
+}
+
+/// Shared by a session, its fetches and their unsent responses. The last of them dismisses the consumer of an ended
+/// session, so what was never sent is given back first, uncounted.
+pub(super) struct Holder(Arc<Member>);
+
+impl Shares {
+    /// Asks nobody: as in Kafka, a fetch needs a living group, but no place among its members.
+    pub fn session(&self, group: &str, member: &str) -> ShareSession {
+        let number = self.0.last_session.fetch_add(1, Ordering::Relaxed);
+        let member = Arc::new(Member {
+            shares: self.clone(),
+            group: group.to_owned(),
+            consumer: format!("{member}/{number}"),
+            ended: SetOnce::new(),
+            cursors: Mutex::default(),
+        });
+        ShareSession { holder: Mutex::new(Some(Arc::new(Holder(member.clone())))), member }
+    }
+}
+
+impl ShareSession {
+    /// Releases the session's records, which uses up their delivery unless this node is stopping. A fetch that still
+    /// runs ends without records.
+    pub fn end(&self) {
+        let _or_again = self.member.ended.set(());
+        let holder = self.holder.lock().take();
+        drop(holder);
+    }
+
+    /// How long the group's members hold a record.
+    pub fn lock_ms(&self) -> i64 {
+        self.member.shares.image().share_settings(&self.member.group).lock_ms
+    }
+
+    pub(super) fn holder(&self) -> Option<Arc<Holder>> {
+        self.holder.lock().clone()
+    }
+}
+
+impl Member {
+    /// Returns whether the cursor is open, and has the group's configs as far as possible. Costs one lookup, unless the
+    /// image has changed. A session's first fetch asks the coordinator, since the cursor may be a deleted group's.
+    pub(super) async fn prepare(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        partition: PartitionRef,
+        opens: bool,
+    ) -> bool {
+        let image_version = self.shares.image().version;
+        let known = self.cursors.lock().get(&partition).copied();
+        match known {
+            Some(CursorState::Open { image_version: compared }) if compared == image_version => return true,
+            Some(CursorState::Open { .. }) => {}
+            Some(CursorState::Closed { retry_at }) if Instant::now() < retry_at => return false,
+            _ if !opens => return false,
+            _ => {
+                if let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
+                    self.note_stall(cursor, &error);
+                    self.note_closed(partition, REOPEN_DELAY);
+                    return false;
+                }
+            }
+        }
+
+        let _or_in_a_sweep = Box::pin(in_time(self.shares.copy_configs(cursor))).await;
+        self.cursors.lock().insert(partition, CursorState::Open { image_version });
+        true
+    }
+
+    pub(super) fn note_closed(&self, partition: PartitionRef, delay: Duration) {
+        self.cursors.lock().insert(partition, CursorState::Closed { retry_at: Instant::now() + delay });
+    }
+
+    /// For a partition that does not exist, so that a long session does not collect deleted topics.
+    pub(super) fn forget(&self, partition: PartitionRef) {
+        self.cursors.lock().remove(&partition);
+    }
+
+    /// Kafka's clients fail on most errors of a fetch, so only operators learn why it gets nothing.
+    pub(super) fn note_stall(&self, cursor: &NamedCursor, error: &ShareError) {
+        if *error == ShareError::NameTaken {
+            self.shares.cursors().note_name_taken(cursor);
+        }
+        if let Some(fetches) = self.shares.0.stalls.count(&self.group) {
+            let topic = cursor.stream.name();
+            tracing::info!(group = self.group, topic, fetches, %error, "a share group's fetch gets no records");
+        }
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        let Member { shares, group, consumer, ended, cursors } = &*self.0;
+        // The next leader recalls the records of a node that stops.
+        if !ended.initialized() || shares.is_stopping() {
+            return;
+        }
+        let partitions: Vec<PartitionRef> = cursors.lock().keys().copied().collect();
+        for cursor in partitions.into_iter().filter_map(|partition| shares.cursor_in(group, partition).ok()) {
+            drop(shares.cursors().dismiss(&Permit::node(cursor), consumer));
+        }
+    }
+}

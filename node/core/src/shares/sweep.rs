@@ -1,0 +1,114 @@
+//! What no request does: leaders copy changed configs into idle cursors and close the cursors that their group disowns,
+//! and coordinators finish interrupted deletions. Starts no task and asks nobody while no share group exists.
+//! Invariant: a cursor is read before its coordinator is asked, and closed only on a confirmed answer.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use model::TopicId;
+use model::controller::image::Settings;
+use model::coordinator::share::ShareState;
+use model::level::Level;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::deletion::deleting;
+use super::{Shares, in_time};
+use crate::access::Permit;
+use crate::base::PartitionRef;
+use crate::cursors::NamedCursor;
+
+/// A change of configs does not wait for this.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
+
+/// When the last full sweep began, and the configs that were compared last.
+#[derive(Default)]
+pub(super) struct LastSweep(Mutex<Option<(Instant, Arc<Settings>)>>);
+
+/// A share group's cursor in a log that is led here.
+struct LedCursor {
+    cursor: NamedCursor,
+    generation: u64,
+    group_index: u64,
+}
+
+impl LedCursor {
+    fn topic(&self) -> TopicId {
+        self.cursor.stream.queue().topic
+    }
+}
+
+impl Shares {
+    /// Called every few seconds.
+    pub(crate) fn sweep(&self) {
+        let image = self.image();
+        let mut last = self.0.last_sweep.0.lock();
+        let recent = last.as_ref().filter(|(at, _)| at.elapsed() < SWEEP_INTERVAL);
+        if image.require(Level::V5).is_err() || recent.is_some_and(|(_, known)| Arc::ptr_eq(known, &image.settings)) {
+            return;
+        }
+        let is_full = recent.is_none();
+        *last = Some((recent.map_or_else(Instant::now, |(at, _)| *at), image.settings.clone()));
+
+        let cursors = self.led_cursors();
+        let deletions = if is_full { self.led_deletions() } else { Vec::new() };
+        if cursors.is_empty() && deletions.is_empty() {
+            return;
+        }
+        let shares = self.clone();
+        self.cursors().work("share groups", async move {
+            let groups = cursors.iter().map(|(group, cursors)| shares.sweep_group(group, cursors, is_full));
+            let deletions = deletions.iter().map(|(group, state)| shares.finish_deletion(group, state));
+            let _or_in_the_next = join(join_all(Vec::from_iter(groups)), join_all(Vec::from_iter(deletions))).await;
+        });
+    }
+
+    /// By group.
+    fn led_cursors(&self) -> BTreeMap<String, Vec<LedCursor>> {
+        let mut all = BTreeMap::<String, Vec<LedCursor>>::new();
+        for local in self.router.locals().iter().filter(|local| local.role().leads) {
+            let partition = PartitionRef { topic: local.placement().id, index: local.placement().index };
+            local.raft().partition(|machine| {
+                for (which, known) in machine.stream().cursors() {
+                    if let Some(group_index) = known.rules().group_index()
+                        && let Ok(cursor) = self.cursor_in(known.name(), partition)
+                    {
+                        let led = LedCursor { cursor, generation: which.generation, group_index };
+                        all.entry(known.name().to_owned()).or_default().push(led);
+                    }
+                }
+            });
+        }
+        all
+    }
+
+    fn led_deletions(&self) -> Vec<(String, ShareState)> {
+        let mut all = Vec::new();
+        for local in self.router.locals().iter().filter(|local| local.role().leads) {
+            local.raft().coordinator(|machine| {
+                all.extend(machine.groups().filter_map(|(id, group)| Some((id.clone(), deleting(group)?))));
+            });
+        }
+        all
+    }
+
+    async fn sweep_group(&self, group: &str, cursors: &[LedCursor], asks_coordinator: bool) {
+        let permits: Vec<_> = cursors.iter().map(|led| Permit::node(led.cursor.clone())).collect();
+        join_all(Vec::from_iter(permits.iter().map(|cursor| in_time(self.copy_configs(cursor))))).await;
+        if !asks_coordinator {
+            return;
+        }
+
+        let Ok(known) = self.0.groups.share_group(group).await else { return };
+        let living = known.map(|known| known.state).filter(|state| !state.is_deleting);
+        for led in cursors {
+            let owns = |state: &ShareState| state.index == led.group_index && state.topic(led.topic()).is_some();
+            if !living.as_ref().is_some_and(owns) {
+                tracing::info!(group, topic = led.cursor.stream.name(), "a cursor without its share group is closed");
+                let cursor = Permit::node(led.cursor.clone());
+                let _or_in_the_next = self.cursors().close_generation(&cursor, led.generation).await;
+            }
+        }
+    }
+}
