@@ -1,6 +1,6 @@
 //! Share groups (KIP-932): joins a group's coordinator to the named cursors that hold its progress, one for each
 //! partition. Delivers nothing by itself, and stores nothing.
-//! Invariant: a group records a topic before a cursor is opened in it, so a cursor that its group disowns may be closed.
+//! Invariant: a group records a topic before it opens a cursor there, so a cursor that its group disowns may be closed.
 mod deletion;
 mod fetch;
 mod offsets;

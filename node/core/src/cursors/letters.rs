@@ -44,6 +44,11 @@ pub(super) trait Outbox {
         true
     }
 
+    /// A message that a full queue refuses is dead at once, also behind an open transaction.
+    fn visible(&self) -> Visible {
+        Visible::Unaborted
+    }
+
     /// Where the dead message at `offset` goes; `None` if that cannot be decided now.
     fn targets(&mut self, batch: &Bytes, offset: i64) -> impl Future<Output = Option<Vec<CursorId>>> + Send;
 
@@ -58,6 +63,10 @@ impl Cursors {
 
         for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
             if self.is_gone(handle, outbox.number(), target) {
+                let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
+                if letters > 0 {
+                    tracing::warn!(queue = handle.queue.name, letters, "dead letters are dropped with their target");
+                }
                 round.commands.push(Command::ForgetTarget(target));
                 continue;
             }
@@ -77,8 +86,7 @@ impl Cursors {
         commands: &mut Vec<Command>,
     ) -> Option<()> {
         let offsets = outbox.set(|set| Vec::from_iter(set.unresolved().take(ROUND_MAX))).unwrap_or_default();
-        // A message that a full queue refuses is dead at once, also behind an open transaction.
-        let found = self.records_among(Visible::Unaborted, &handle.local, &offsets, ROUND_BYTES).await.ok()?;
+        let found = self.records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
         for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
             let targets = match found.batches.get(&offset) {
                 Some((_, batch)) => outbox.targets(batch, offset).await?,
@@ -145,7 +153,7 @@ impl Cursors {
     ) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
         let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
         offsets.sort_unstable();
-        let found = self.records_among(Visible::Unaborted, &handle.local, &offsets, ROUND_BYTES).await.ok()?;
+        let found = self.records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
 
         let source = CursorId { group: handle.local.group(), queue: outbox.number() };
         let mut letters = Vec::new();

@@ -1,5 +1,5 @@
 //! The dead letters of named cursors: copies in the cursor's dead-letter topic, with Kafka's headers (KIP-1191).
-//! While that topic is missing or compacted, the letters wait.
+//! While that topic is missing or unfit, the letters wait, and their records stay in the log.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use wire::kafka::batch::BatchBuilder;
 
 use super::{BACKOFF, Outbox};
 use crate::base::message::{is_marked, marked, record};
+use crate::cursors::queue::records::Visible;
 use crate::cursors::{CURSOR, Cursors, Handle, PublishOptions};
 
 /// How the names of a dead letter's own headers begin.
@@ -37,10 +38,30 @@ impl OfNamed<'_> {
             return Some(Vec::new());
         };
         let image = self.cursors.image();
-        let topic = image.topic(&name).filter(|topic| keeps_letters(&image, topic))?;
+        let topic = image.topic(&name).filter(|topic| keeps_letters(&image, topic));
+        let topic = if self.is_share() { self.fit_for_share(&image, &name, topic)? } else { topic? };
         let index = self.handle.local.placement().index.0.unsigned_abs() as usize;
         let partition = topic.partitions.get(index.checked_rem(topic.partitions.len())?)?;
         Some(vec![CursorId { group: partition.group, queue: CURSOR }])
+    }
+
+    fn is_share(&self) -> bool {
+        self.cursor(|cursor| cursor.share().is_some()) == Some(true)
+    }
+
+    /// A group's configs are set without regard to the topic, or to the topics that the group will read. So only the
+    /// leader can say why letters wait.
+    fn fit_for_share<'t>(&self, image: &Image, name: &str, topic: Option<&'t Arc<Topic>>) -> Option<&'t Arc<Topic>> {
+        let why = match topic {
+            None => "it is missing, internal or compacted",
+            Some(topic) if topic.id == self.handle.queue.topic => "the letters come from this same topic",
+            Some(_) if image.takes_share_letters(name) => return topic,
+            Some(_) => "it needs errors.deadletterqueue.group.enable=true, and the prefix for dead letters",
+        };
+        if self.handle.of_named.unfit_targets.count(name).is_some() {
+            tracing::warn!(topic = name, why, "a share group's dead letters wait for their topic");
+        }
+        None
     }
 }
 
@@ -76,6 +97,11 @@ impl Outbox for OfNamed<'_> {
         self.target().is_some()
     }
 
+    /// A share group may have been delivered a record whose transaction is aborted.
+    fn visible(&self) -> Visible {
+        if self.is_share() { Visible::All } else { Visible::Unaborted }
+    }
+
     async fn targets(&mut self, _: &Bytes, _: i64) -> Option<Vec<CursorId>> {
         self.target()
     }
@@ -96,18 +122,20 @@ impl Outbox for OfNamed<'_> {
         let own: Vec<_> =
             own.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value?))).collect();
 
-        let kept: Vec<_> = record.headers.filter(|header| !header.key.starts_with(PREFIX.as_bytes())).collect();
+        let is_copy = self.cursor(|cursor| cursor.share().is_none_or(|share| share.letters_have_value))?;
+        let kept = record.headers.filter(|header| is_copy && !header.key.starts_with(PREFIX.as_bytes()));
+        let kept: Vec<_> = kept.collect();
         let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
         let mut letter = BatchBuilder::new(Compression::None);
         // Readers tell by the mark that no Kafka client has written the message.
-        if is_marked(batch) {
+        if is_copy && is_marked(batch) {
             letter = marked(letter);
         }
         letter.push_with_headers(
             self.cursors.clock().stamp_ms(),
-            record.key.as_deref(),
-            record.value.as_deref(),
+            record.key.as_deref().filter(|_| is_copy),
+            record.value.as_deref().filter(|_| is_copy),
             &headers,
         );
         Some((letter.build().ok()?, PublishOptions::default()))

@@ -8,6 +8,7 @@ use super::leader::cache::LeaderCache;
 use super::leader::jobs::Turns;
 use super::leader::lines::Lines;
 use super::leader::roster::Roster;
+use crate::throttle::Throttle;
 
 #[derive(Default)]
 pub(in crate::cursors) struct NamedHandle {
@@ -16,6 +17,8 @@ pub(in crate::cursors) struct NamedHandle {
     cache: Mutex<LeaderCache>,
     /// Notified when a named cursor may have dead letters to send.
     pub has_letters: Notify,
+    /// By name, the topics that do not take a share group's dead letters.
+    pub unfit_targets: Throttle,
     /// Notified when the log's need for maintenance may have changed.
     pub needs_maintenance: Notify,
     /// Notified when a consumer has asked and got nothing.
