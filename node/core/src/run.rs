@@ -5,6 +5,8 @@ mod doors;
 mod membership;
 mod parts;
 #[cfg(test)]
+mod share_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod transaction_tests;

@@ -110,6 +110,17 @@ pub(super) async fn use_until_it_serves(rooms: &Rooms) {
     }
 }
 
+pub(super) async fn serving(disk: SimDisk) -> Node {
+    let node = start_on(disk).await;
+    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+    node
+}
+
+/// In paused time, a sleep ends only when the node has nothing left to do before it.
+pub(super) async fn settle() {
+    sleep(Duration::from_secs(5)).await;
+}
+
 /// Ends once the task has panicked and started again, and the node has served afterwards.
 async fn use_until_restarted(rooms: &Rooms, name: &str) {
     let drill = &rooms.tasks.drill;

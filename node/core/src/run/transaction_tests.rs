@@ -9,11 +9,11 @@ use model::named::Named;
 use model::transaction::{Begin, Outcome, ProducerEpoch, digest};
 use model::{PartitionIndex, TopicId};
 use storage::engine::sim::SimDisk;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::tests::{PATIENCE, start_on, use_until_it_serves};
+use super::tests::{PATIENCE, serving, settle};
 use super::*;
 use crate::access::{Caller, Permit, TransactionalId};
 use crate::base::PartitionRef;
@@ -45,17 +45,6 @@ fn commit_of(offset: i64) -> Commit {
     let offset =
         Offset { offset, leader_epoch: -1, metadata: String::new(), retention_ms: None, committed_ms: 0, name };
     Commit { who, offsets: vec![(Spot { topic: TOPIC, partition: PartitionIndex(0) }, offset)] }
-}
-
-async fn serving(disk: SimDisk) -> Node {
-    let node = start_on(disk).await;
-    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
-    node
-}
-
-/// In paused time, a sleep ends only when the node has nothing left to do before it.
-async fn settle() {
-    sleep(5 * SECOND).await;
 }
 
 impl Client {
