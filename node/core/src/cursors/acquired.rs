@@ -1,7 +1,8 @@
 //! What a share group's consumer gets: batches as the log has them, and the ranges of offsets that it holds in them.
 //! Never copies or decodes a batch, unless little of it is acquired.
-use model::stream::Position;
-use wire::kafka::batch::Batch;
+use bytes::Bytes;
+use model::stream::LeasedRange;
+use wire::kafka::batch::{Batch, Record};
 
 use crate::log::StoredBatch;
 
@@ -27,22 +28,19 @@ pub struct AcquiredRange {
     pub deliveries: u64,
 }
 
-impl AcquiredRange {
-    /// Joins ascending messages that follow each other and have the same count of deliveries.
-    pub(super) fn of(messages: &[Position], deliveries_of: impl Fn(i64) -> u64) -> Vec<Self> {
-        let mut ranges: Vec<Self> = Vec::new();
-        for &Position { offset, .. } in messages {
-            let deliveries = deliveries_of(offset);
+impl Acquired {
+    /// Joins the ascending ranges that follow each other and have the same count of deliveries.
+    pub(super) fn of(batches: Vec<StoredBatch>, leased: impl Iterator<Item = LeasedRange>) -> Self {
+        let mut ranges: Vec<AcquiredRange> = Vec::new();
+        for LeasedRange { from, to, deliveries, .. } in leased {
             match ranges.last_mut() {
-                Some(range) if range.last + 1 == offset && range.deliveries == deliveries => range.last = offset,
-                _ => ranges.push(Self { first: offset, last: offset, deliveries }),
+                Some(range) if range.last + 1 == from && range.deliveries == deliveries => range.last = to - 1,
+                _ => ranges.push(AcquiredRange { first: from, last: to - 1, deliveries }),
             }
         }
-        ranges
+        Self { batches, ranges }
     }
-}
 
-impl Acquired {
     /// The number of acquired records.
     pub fn count(&self) -> usize {
         count_within(&self.ranges, 0, i64::MAX)
@@ -52,15 +50,12 @@ impl Acquired {
     pub(super) fn cut(mut self) -> Self {
         self.batches.retain_mut(|stored| {
             let count = count_within(&self.ranges, stored.base_offset, stored.next_offset);
+            let is_little = (count * CUT_PART) as u64 <= stored.next_offset.abs_diff(stored.base_offset);
             if count > 0
-                && (count * CUT_PART) as u64 <= stored.next_offset.abs_diff(stored.base_offset)
-                && let Ok(batch) = Batch::take(&mut stored.bytes.clone())
-                && let Ok(Some(thinned)) =
-                    batch.thin(stored.base_offset, stored.leader_epoch, GROWTH_MAX * stored.bytes.len(), |record| {
-                        count_within(&self.ranges, record.offset, record.offset + 1) > 0
-                    })
+                && is_little
+                && let Some(bytes) = thinned(stored, &self.ranges)
             {
-                stored.bytes = thinned;
+                stored.bytes = bytes;
             }
             count > 0
         });
@@ -68,9 +63,55 @@ impl Acquired {
     }
 }
 
+fn thinned(stored: &StoredBatch, ranges: &[AcquiredRange]) -> Option<Bytes> {
+    let batch = Batch::take(&mut stored.bytes.clone()).ok()?;
+    let is_acquired = |record: &Record| count_within(ranges, record.offset, record.offset + 1) > 0;
+    batch.thin(stored.base_offset, stored.leader_epoch, GROWTH_MAX * stored.bytes.len(), is_acquired).ok()?
+}
+
 /// How many offsets of `from..to` lie in the ranges.
 fn count_within(ranges: &[AcquiredRange], from: i64, to: i64) -> usize {
     let reaching = ranges[ranges.partition_point(|range| range.last < from)..].iter();
     let within = reaching.take_while(|range| range.first < to);
     within.map(|range| (to.min(range.last + 1) - from.max(range.first)) as usize).sum()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use model::record::{BatchKind, NO_HORIZON};
+    use wire::compression::Compression;
+    use wire::kafka::batch::BatchBuilder;
+
+    use super::*;
+    use crate::base::message::view;
+    use crate::log::placed;
+
+    /// A batch of ten offsets, with the records that compaction has left.
+    pub(in crate::cursors) fn batch(base_offset: i64, codec: Compression, is_left: fn(i64) -> bool) -> StoredBatch {
+        let mut builder = BatchBuilder::new(codec);
+        for _ in 0..10 {
+            builder.push_with_headers(1_000, None, Some(b"job".as_slice()), &[]);
+        }
+        let whole = Batch::take(&mut builder.build().unwrap()).unwrap();
+        let bytes = whole.thin(base_offset, 1, 1 << 20, |record| is_left(record.offset)).unwrap().unwrap();
+        let next_offset = base_offset + 10;
+        StoredBatch { base_offset, next_offset, leader_epoch: 1, bytes, horizon_ms: NO_HORIZON, kind: BatchKind::Data }
+    }
+
+    #[test]
+    fn only_a_batch_of_which_little_is_acquired_is_cut() {
+        for codec in Compression::ALL {
+            let batches = [0, 10, 20, 30].map(|base| batch(base, codec, |_| true)).to_vec();
+            let ranges = [(7, 7), (9, 12), (39, 39)].map(|(first, last)| AcquiredRange { first, last, deliveries: 1 });
+            let cut = Acquired { batches: batches.clone(), ranges: ranges.to_vec() }.cut();
+
+            let offsets = |stored: &StoredBatch| -> Vec<i64> {
+                view::records(placed(stored)).unwrap().map(|record| record.unwrap().offset).collect()
+            };
+            let sent: Vec<Vec<i64>> = cut.batches.iter().map(offsets).collect();
+            assert_eq!(sent, [vec![7, 9], (10..20).collect(), vec![39]]);
+            assert_eq!(cut.batches[1].bytes.as_ptr(), batches[1].bytes.as_ptr());
+            assert_eq!(cut.count(), 6);
+        }
+    }
 }

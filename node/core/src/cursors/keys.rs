@@ -16,6 +16,7 @@ use wire::kafka::batch::Record;
 
 use super::handle::FullWindows;
 use super::page::PAGE_BYTES;
+use super::queue::records::Visible;
 use super::{Cursors, Handle};
 use crate::base::Error;
 use crate::base::message::unpacker::Unpacker;
@@ -113,8 +114,14 @@ impl Cursors {
     }
 
     /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
-    pub(super) async fn read_keys(&self, handle: &Handle, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
-        let found = self.records(&handle.local, &wanted.offsets, PAGE_BYTES).await?;
+    pub(super) async fn read_keys(
+        &self,
+        visible: Visible,
+        handle: &Handle,
+        by: &OrderedBy,
+        wanted: Wanted,
+    ) -> Result<Read, Error> {
+        let found = self.records_among(visible, &handle.local, &wanted.offsets, PAGE_BYTES).await?;
         let mut unpacker = Unpacker::default();
         let mut last_base = None;
 

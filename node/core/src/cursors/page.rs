@@ -9,6 +9,7 @@ use model::stream::Position;
 use model::subject;
 use wire::kafka::batch::Record;
 
+use super::queue::records::Visible;
 use super::{Cursors, ReadWatermark};
 use crate::base::message::ROUTING_KEY;
 use crate::base::message::unpacker::Unpacker;
@@ -73,7 +74,8 @@ impl Cursors {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Fetched, CallError> {
-        let found = self.stored_batches(local, wanted, bytes_max).await.map_err(|_| CallError::Retry)?;
+        let found = self.stored_batches(Visible::Committed, local, wanted, bytes_max).await;
+        let found = found.map_err(|_| CallError::Retry)?;
         let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
 
         let mut unpacker = Unpacker::default();

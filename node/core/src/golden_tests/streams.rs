@@ -104,6 +104,7 @@ fn calls() {
             AcceptAndDelete: CursorCall::AcceptAndDelete(vec![ID], DeletePolicy::OnlyAcknowledged);
             ClaimIdle: CursorCall::ClaimIdle { take: pull.take.clone(), min_idle_ms: 60_000, token: TOKEN };
             Pause: CursorCall::Pause { generation: 70_000, until_ms: Some(NOW) };
+            Replace: CursorCall::Replace { generation: 70_000, from: CursorStart::Offset(300), rules: Named::default() };
         });
     });
 }

@@ -243,6 +243,12 @@ pub enum CursorCall {
         generation: u64,
         until_ms: Option<i64>,
     },
+    /// Gives a share group's cursor a new start and new rules; but no successor. From storage level 5 on.
+    Replace {
+        generation: u64,
+        from: CursorStart,
+        rules: Named<Rules>,
+    },
 }
 
 /// Names a place in the line of a cursor.
@@ -532,7 +538,7 @@ impl CursorCall {
             Self::TakeInLine { .. } => true,
             Self::AcceptAndDelete(..) | Self::ClaimIdle { .. } => true,
             Self::PullInLine { .. } | Self::AwaitTurns { .. } | Self::Leave { .. } => false,
-            Self::Pause { .. } => false,
+            Self::Pause { .. } | Self::Replace { .. } => false,
         }
     }
 

@@ -1,13 +1,15 @@
 //! The leader's side of streams and named cursors: answers the calls of gateways. What a call changes goes through
 //! `turns`, and is answered after its commit. Keeps no state except a cache, the lines of waiting consumers and the
 //! roster of readers.
-//! Invariant: for whatever reads, waits or counts, the log ends at its last stable offset.
+//! Invariant: for whatever reads, waits or counts, the log ends at its last stable offset; see [`extent_of`].
 pub(in crate::cursors) mod advisories;
 mod age;
+mod batches;
 pub(in crate::cursors) mod cache;
 mod cursor;
 mod deletion;
 mod expiry;
+mod holders;
 mod idle;
 pub(in crate::cursors) mod index;
 pub(in crate::cursors) mod jobs;
@@ -43,10 +45,12 @@ use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
 use model::stream::{
-    Command, DeadlineCommand, Ephemeral, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition, Usage,
+    Command, Cursor, DeadlineCommand, Ephemeral, Extent, Head, IdRefusal, Reply, Rules, StreamRefusal, UnmetCondition,
+    Usage,
 };
 use tokio::time::timeout;
 
+use crate::cursors::queue::records::Visible;
 use crate::cursors::{
     CursorStart, Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark, StreamCounters, TrimRequest, TrimStrategy,
 };
@@ -146,6 +150,11 @@ impl Handle {
         };
         self.machine(is_blocked).map(Outcome::Woken)
     }
+}
+
+/// The log as a cursor sees it. Only a share group may read beyond the last stable offset.
+fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
+    if Visible::of(cursor) == Visible::Committed { machine.stable_extent() } else { machine.extent() }
 }
 
 fn seen(machine: &PartitionMachine) -> ReadWatermark {

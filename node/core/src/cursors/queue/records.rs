@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use model::planted::{self, Bug};
 use model::record::BatchKind;
+use model::stream::Cursor;
 
 use crate::base::Error;
 use crate::cursors::Cursors;
@@ -22,16 +23,24 @@ pub(in crate::cursors) enum Visible {
     Committed,
     /// Plain, committed and open batches below the high watermark.
     Unaborted,
-    /// Markers and aborted batches too.
+    /// Aborted batches too.
+    Uncommitted,
+    /// Markers too.
     All,
 }
 
 impl Visible {
+    /// What the consumers of a named cursor may get.
+    pub(in crate::cursors) fn of(cursor: &Cursor) -> Self {
+        if cursor.share().is_some_and(|share| share.reads_uncommitted) { Self::Uncommitted } else { Self::Committed }
+    }
+
     fn includes(self, kind: BatchKind) -> bool {
         match kind {
             BatchKind::Data => true,
             BatchKind::Open => self != Self::Committed,
-            BatchKind::Aborted | BatchKind::Marker => self == Self::All,
+            BatchKind::Aborted => matches!(self, Self::Uncommitted | Self::All),
+            BatchKind::Marker => self == Self::All,
         }
     }
 }
@@ -146,14 +155,15 @@ impl Cursors {
         Ok(Found { batches, missing: located.missing, upto: located.upto })
     }
 
-    /// As [`Self::records`], without a copy.
+    /// As [`Self::records_among`], without a copy.
     pub(in crate::cursors) async fn stored_batches<'a>(
         &self,
+        visible: Visible,
         local: &LocalPartition,
         wanted: &'a [i64],
         bytes_max: usize,
     ) -> Result<Located<'a>, Error> {
-        self.read_wanted(local, Reading::new(wanted, bytes_max, Visible::Committed)).await
+        self.read_wanted(local, Reading::new(wanted, bytes_max, visible)).await
     }
 
     async fn read_wanted<'a>(&self, local: &LocalPartition, mut reading: Reading<'a>) -> Result<Located<'a>, Error> {
@@ -216,6 +226,7 @@ mod tests {
     fn markers_and_aborted_records_are_missing_and_open_ones_never() {
         assert_eq!(read(Visible::Committed, 3), (vec![1], vec![0, 2]));
         assert_eq!(read(Visible::Unaborted, 6), (vec![1, 3, 4], vec![0, 2, 5]));
+        assert_eq!(read(Visible::Uncommitted, 6), (vec![0, 1, 3, 4], vec![2, 5]));
         assert_eq!(read(Visible::All, 6), (vec![0, 1, 2, 3, 4, 5], vec![]));
     }
 }

@@ -2,17 +2,15 @@
 //! and only if this node leads the log, since the next leader recalls all that the consumers hold.
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join};
+use futures::TryFutureExt;
+use futures::future::{BoxFuture, join, ready};
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Acknowledgement, CursorRef, Rules, StreamRefusal};
+use model::stream::{Acknowledgement, CursorRef, Rules};
 
 use super::StreamError;
 use crate::access::{Permit, Read};
-use crate::cursors::page::PAGE_BYTES;
-use crate::cursors::{
-    Acquired, ByteLimit, CursorStart, Cursors, Handle, Handover, LinePlace, NamedCursor, TakeRequest, Work,
-};
+use crate::cursors::{Acquired, CursorStart, Cursors, Handle, Handover, LinePlace, NamedCursor, Work};
 use crate::peer::streams::{CallError, CursorCall};
 
 /// What a consumer asks for.
@@ -60,7 +58,8 @@ impl Cursors {
                 None => Ok(Acquired::default()),
             }
         };
-        let (acknowledged, acquired) = join(handle.acknowledge_held(which, consumer, acknowledgements), acquiring).await;
+        let (acknowledged, acquired) =
+            join(handle.acknowledge_held(which, consumer, acknowledgements), acquiring).await;
         ShareOutcome { acknowledged: acknowledged.map_err(unserved), acquired: acquired.map_err(unserved) }
     }
 
@@ -71,12 +70,26 @@ impl Cursors {
         consumer: &str,
         wanted: AcquireRequest<'_>,
     ) -> Result<Acquired, CallError> {
-        let AcquireRequest { count, is_exact, bytes, at_least_one, place, handover } = wanted;
-        let take = TakeRequest { consumer: consumer.to_owned(), count };
-        let fit = ByteLimit { bytes: bytes.min(PAGE_BYTES), overhead: 0, is_strict: !at_least_one && bytes < PAGE_BYTES };
-        let ticket = place.begin_take(count);
         let token = rand::random();
-        todo!()
+        let ticket = wanted.place.begin_take(wanted.count);
+        wanted.handover.acquisitions.lock().insert(token, (handle.clone(), which));
+        let acquired = self.acquire_here(handle, which, consumer, wanted, token, ticket).await?;
+
+        wanted.place.end_take(acquired.count());
+        if acquired.ranges.is_empty() {
+            wanted.handover.acquisitions.lock().remove(&token);
+        }
+        Ok(acquired)
+    }
+
+    fn led_share(&self, cursor: &NamedCursor) -> Result<(Arc<Handle>, CursorRef), StreamError> {
+        let handle = self.0.leaders.lock().get(&cursor.stream.group()).cloned();
+        let Some(handle) = handle else {
+            let _stopping = self.0.work.send(Work::Serve(cursor.stream.group()));
+            return Err(unserved(CallError::Retry));
+        };
+        let which = handle.find_share(&cursor.name).map_err(unserved)?;
+        Ok((handle, which))
     }
 
     /// Makes the consumer's messages due, each with its delivery counted, and removes the consumer. The dismissal is
@@ -86,7 +99,10 @@ impl Cursors {
         cursor: &Permit<Read, NamedCursor>,
         consumer: &str,
     ) -> BoxFuture<'static, Result<(), StreamError>> {
-        todo!()
+        match self.led_share(cursor) {
+            Ok((handle, which)) => Box::pin(handle.dismiss(which, consumer).map_err(unserved)),
+            Err(error) => Box::pin(ready(Err(error))),
+        }
     }
 
     /// Gives the cursor of this generation a new start and new rules in one entry, and leaves nothing pending. Works
@@ -101,5 +117,12 @@ impl Cursors {
         self.image.borrow().require(Level::V5)?;
         let replace = CursorCall::Replace { generation, from, rules: Named(rules) };
         self.change(&cursor.stream, cursor.call(replace)).await.map(drop)
+    }
+}
+
+fn unserved(error: CallError) -> StreamError {
+    match error {
+        CallError::Refused(refusal) => refusal.into(),
+        other => StreamError::Unavailable(other.to_string()),
     }
 }

@@ -1,16 +1,17 @@
 //! Follows the takes and claims of one request until their messages are sent to the client, and gives the others back.
 //! Invariant: a take is noted before it is asked for, so one whose answer never comes is given back too.
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Count, LeaseVerdict, Position, Receipt, Terms, Unsent};
+use model::stream::{Count, CursorRef, LeaseVerdict, Position, Receipt, Terms, Unsent};
 use parking_lot::Mutex;
 
 use super::StreamError;
 use crate::cursors::page::PAGE_MAX;
-use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, NamedCursor, PullError};
+use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, Handle, NamedCursor, PullError};
 use crate::peer::streams::{Call, CursorCall, Outcome};
 
 /// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
@@ -23,6 +24,8 @@ pub struct Handover {
     cursors: Cursors,
     /// By token.
     takes: Mutex<BTreeMap<u64, Taken>>,
+    /// By token, the takes of share groups, whose logs are led here.
+    pub(super) acquisitions: Mutex<BTreeMap<u64, (Arc<Handle>, CursorRef)>>,
     /// The messages below this offset are sent.
     unsent_from: i64,
     /// The verdicts that travel with the takes.
@@ -51,6 +54,7 @@ impl Handover {
     /// All messages so far count as delivered.
     pub fn note_all_sent(&self) {
         self.takes.lock().clear();
+        self.acquisitions.lock().clear();
     }
 
     /// Whether a drop would give back what a take or a claim has got.
@@ -103,6 +107,9 @@ impl Handover {
 
 impl Drop for Handover {
     fn drop(&mut self) {
+        for (token, (handle, which)) in std::mem::take(self.acquisitions.get_mut()) {
+            handle.give_back(which, Unsent { token, from: self.unsent_from });
+        }
         for (token, taken) in std::mem::take(self.takes.get_mut()) {
             let unsent = Unsent { token, from: self.unsent_from };
             self.cursors.work("unsent deliveries", self.cursors.clone().give_back(taken, unsent));
@@ -112,7 +119,13 @@ impl Drop for Handover {
 
 impl Cursors {
     pub fn handover(&self) -> Handover {
-        Handover { cursors: self.clone(), takes: Mutex::default(), unsent_from: 0, receipts: Vec::new() }
+        Handover {
+            cursors: self.clone(),
+            takes: Mutex::default(),
+            acquisitions: Mutex::default(),
+            unsent_from: 0,
+            receipts: Vec::new(),
+        }
     }
 
     /// Tries for as long as the log has no leader.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use model::named::Report;
+use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
 use model::stream::{
-    self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Receipt, Reply, StreamRefusal,
+    self, Change, Claimed, Command, ConsumerView, Cursor, CursorRef, Id, Position, Receipt, Replacement, Reply,
+    StreamRefusal,
 };
 
 use super::{Result, WAIT, packed};
@@ -62,7 +63,7 @@ impl Handle {
         token: u64,
         ticket: Option<Ticket>,
     ) -> Result<Page> {
-        let page = self.of_named.turns.take(which, take, fit, token, ticket).await?;
+        let page = self.of_named.turns.take(which, take, fit, token, ticket, true).await?.page;
         if page.entries.is_empty() && page.left == 0 {
             self.confirm_idle().await?;
         } else if page.entries.is_empty()
@@ -169,6 +170,10 @@ impl Cursors {
             CursorCall::SetRules { generation, rules } => {
                 handle.start_anew(CursorRef { generation, ..which }, Change::Configure(rules)).await?
             }
+            CursorCall::Replace { generation, from, rules: Named(rules) } => {
+                let replacement = Replacement { start: self.start_at(handle, from, true).await?, rules };
+                handle.start_anew(CursorRef { generation, ..which }, Change::Replace(Named(replacement))).await?
+            }
             CursorCall::Pause { generation, until_ms } => {
                 handle.change(Command::Change(CursorRef { generation, ..which }, Change::Pause(until_ms))).await?
             }
@@ -216,9 +221,7 @@ impl Cursors {
 
         let command = Command::Change(which, Change::Claim(stream::Claim { consumer, token, messages, terms }));
         let Reply::Claimed(claimed) = handle.of_named.turns.run(command).await? else { return Err(CallError::Retry) };
-        if handle.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
-            handle.of_named.has_letters.notify_one();
-        }
+        handle.note_letters(which);
         Ok(Outcome::Claimed(claimed, next))
     }
 

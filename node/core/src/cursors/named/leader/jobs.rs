@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Result;
-use crate::cursors::{ByteLimit, Page, TakeRequest};
+use crate::cursors::{Acquired, ByteLimit, Page, TakeRequest};
 use crate::peer::streams::{CallError, Ticket};
 
 const WAITING_MAX: usize = 4_096;
@@ -25,13 +25,22 @@ pub(super) struct Waiting {
     pub(super) share: usize,
     /// The take wants more than its share, but the other messages are dealt to other consumers.
     pub(super) is_rationed: bool,
-    pub(super) responder: Responder<Page>,
+    /// Otherwise a share group's take goes on to the end of its last batch.
+    pub(super) is_exact: bool,
+    pub(super) responder: Responder<Taken>,
+}
+
+pub(super) struct Taken {
+    pub(super) page: Page,
+    /// What a share group gets instead of the page's entries.
+    pub(super) acquired: Acquired,
 }
 
 pub(super) enum Job {
     Run(Command, Responder<Reply>),
     Take(CursorRef, Waiting),
     Configure(CursorRef, Vec<(String, String)>, Responder<Reply>),
+    Pass(Responder<()>),
 }
 
 #[derive(Default)]
@@ -45,7 +54,17 @@ pub(in crate::cursors) struct Turns {
 impl Turns {
     /// Returns the command's reply after its commit.
     pub(in crate::cursors) async fn run(&self, command: Command) -> Result<Reply> {
-        self.ask(|responder| Job::Run(command, responder)).await
+        self.queue(command).await
+    }
+
+    /// As [`Self::run`], but queues the command before it returns. Dropping the future takes nothing back.
+    pub(super) fn queue(&self, command: Command) -> impl Future<Output = Result<Reply>> + use<> {
+        answer_of(self.push(|responder| Job::Run(command, responder)))
+    }
+
+    /// Returns once the loop has begun a turn, and so has done what must come first in its term.
+    pub(super) async fn pass(&self) -> Result<()> {
+        answer_of(self.push(Job::Pass)).await
     }
 
     pub(super) async fn take(
@@ -55,28 +74,29 @@ impl Turns {
         fit: Option<ByteLimit>,
         token: u64,
         ticket: Option<Ticket>,
-    ) -> Result<Page> {
+        is_exact: bool,
+    ) -> Result<Taken> {
         let share = take.count.max(1);
-        let waiting = |responder| Waiting { take, fit, token, ticket, share, is_rationed: false, responder };
-        self.ask(|responder| Job::Take(which, waiting(responder))).await
+        let waiting = |responder| Waiting { take, fit, token, ticket, share, is_rationed: false, is_exact, responder };
+        answer_of(self.push(|responder| Job::Take(which, waiting(responder)))).await
     }
 
     /// Sets rules by name. The command holds all rules, so only the loop can make it without undoing another one.
     pub(super) async fn configure(&self, which: CursorRef, changes: Vec<(String, String)>) -> Result<Reply> {
-        self.ask(|responder| Job::Configure(which, changes, responder)).await
+        answer_of(self.push(|responder| Job::Configure(which, changes, responder))).await
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(Responder<T>) -> Job) -> Result<T> {
+    fn push<T>(&self, job: impl FnOnce(Responder<T>) -> Job) -> oneshot::Receiver<Result<T>> {
         let (responder, answer) = oneshot::channel();
         {
             let mut jobs = self.jobs.lock();
             if jobs.len() >= WAITING_MAX || self.is_over.load(Ordering::Relaxed) {
-                return Err(CallError::Retry);
+                return answer;
             }
             jobs.push_back(job(responder));
         }
         self.has_jobs.notify_one();
-        answer.await.unwrap_or(Err(CallError::Retry))
+        answer
     }
 
     pub(super) async fn next(&self) -> Vec<Job> {
@@ -99,4 +119,8 @@ impl Turns {
         self.is_over.store(true, Ordering::Relaxed);
         jobs.clear();
     }
+}
+
+async fn answer_of<T>(answer: oneshot::Receiver<Result<T>>) -> Result<T> {
+    answer.await.unwrap_or(Err(CallError::Retry))
 }

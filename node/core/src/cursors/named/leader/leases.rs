@@ -11,8 +11,9 @@ use model::stream::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::Result;
+use super::{Result, extent_of};
 use crate::cursors::page::PAGE_MAX;
+use crate::cursors::queue::records::Visible;
 use crate::cursors::{Cursors, Delivery, Handle, Leased, PullError, StreamEntry, digest};
 use crate::peer::streams::{CallError, Outcome, Packed, Pull, Ticket};
 
@@ -47,10 +48,15 @@ impl Handle {
         else {
             return Err(CallError::Retry);
         };
+        self.note_letters(which);
+        Ok(dead.messages.into_iter().map(|message| message.offset).collect())
+    }
+
+    /// After a command by which messages may have died.
+    pub(super) fn note_letters(&self, which: CursorRef) {
         if self.named(which, |cursor, _| cursor.set().unresolved().next().is_some()) == Ok(true) {
             self.of_named.has_letters.notify_one();
         }
-        Ok(dead.messages.into_iter().map(|message| message.offset).collect())
     }
 
     /// Whether a record passes the cursor's filter.
@@ -69,7 +75,14 @@ pub(super) fn until_due(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64
         return Some(Duration::from_millis(until_ms.abs_diff(now_ms)));
     }
     let (first_ms, _) = cursor.due_between()?;
-    let is_due = cursor.due(now_ms, machine.stable_extent()).chain(orphans(cursor, machine)).next().is_some();
+    let extent = extent_of(cursor, machine);
+    // A share group that turns to committed records may have due ones in an open transaction.
+    let is_due = cursor
+        .due(now_ms, extent)
+        .filter(|offset| *offset < extent.next)
+        .chain(orphans(cursor, machine))
+        .next()
+        .is_some();
     Some(if is_due { Duration::ZERO } else { Duration::from_millis(first_ms.abs_diff(now_ms)) })
 }
 
@@ -91,14 +104,18 @@ pub(super) fn prolongations(machine: &PartitionMachine, now_ms: i64, delay_ms: i
 
 /// The pending offsets whose record is gone, once they keep further messages from being handed out.
 fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterator<Item = i64> + 'a {
-    let pending = cursor.owners(None, Id::ZERO).take(if cursor.credit() == 0 { PAGE_MAX } else { 0 });
-    pending.map(|(_, owner)| owner.offset).filter(|offset| !machine.stream().has(*offset, machine.stable_extent()))
+    let extent @ Extent { start, next } = machine.extent();
+    // A busy cursor is often without credit, and its log seldom lacks a pending record.
+    let is_whole = || machine.stream().count(start, next) == next.abs_diff(start);
+    let may_have_some = cursor.credit() == 0 && (cursor.leased_ranges(0, start).next().is_some() || !is_whole());
+    let pending = cursor.owners(None, Id::ZERO).take(if may_have_some { PAGE_MAX } else { 0 });
+    pending.map(|(_, owner)| owner.offset).filter(move |offset| !machine.stream().has(*offset, extent))
 }
 
 /// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
-/// neither do they reach a cursor without one.
+/// neither do they reach a cursor without one. A cursor that gets aborted records leaves the markers to its takes.
 pub(super) fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
-    !cursor.filter().is_empty() || machine.has_transactions()
+    !cursor.filter().is_empty() || (machine.has_transactions() && Visible::of(cursor) == Visible::Committed)
 }
 
 /// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
@@ -213,8 +230,8 @@ impl Cursors {
         let Pull { take, fit, note } = pull;
         let now_ms = self.clock().wall_ms();
         let (is_as_known, retired) = handle.named(which, |cursor, machine| {
-            let is_as_known =
-                cursor.leases().is_some_and(|leases| digest(&[leases.protocol_config.as_bytes()]) == note);
+            let leases = cursor.rules().consumer_leases();
+            let is_as_known = leases.is_some_and(|leases| digest(&[leases.protocol_config.as_bytes()]) == note);
             // A repeated pull must get the messages of its first attempt.
             let count = if cursor.knows(token) { 0 } else { take.count.clamp(RETIRED_MIN, PAGE_MAX) };
             (is_as_known, retired(cursor, machine, now_ms, count))
@@ -261,7 +278,7 @@ impl Cursors {
 }
 
 /// The verdicts for those of the first `count` due messages that have had all their deliveries, and for orphans.
-fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
+pub(super) fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
     let due = cursor.due(now_ms, machine.stable_extent()).take(count).filter_map(|offset| cursor.leased(offset));
     let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
     spent

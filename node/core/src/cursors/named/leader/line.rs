@@ -48,6 +48,8 @@ pub(super) struct Supply {
     pub(super) count: usize,
     /// The log's applied index.
     pub(super) applied: u64,
+    /// Each place gets all that it wants before the next gets any, since even shares would cut batches apart.
+    pub(super) is_batched: bool,
 }
 
 impl Place {
@@ -88,7 +90,7 @@ impl Line {
                 None => self.places.push_back(new),
             }
         }
-        self.spread(supply.count);
+        self.spread(supply);
 
         let mut shares = vec![0; takes.len()];
         self.places.retain_mut(|place| {
@@ -111,7 +113,8 @@ impl Line {
     }
 
     /// Has the effect of giving one message to the first place and moving that to the back, again and again.
-    fn spread(&mut self, mut free: usize) {
+    fn spread(&mut self, supply: Supply) {
+        let mut free = supply.count;
         for place in &mut self.places {
             place.share = place.share.min(free);
             free -= place.share;
@@ -125,13 +128,20 @@ impl Line {
                 if free == 0 {
                     break;
                 }
-                let more = each.max(1).min(place.wanted - place.share);
+                let most = if supply.is_batched { free } else { each.max(1) };
+                let more = most.min(place.wanted - place.share);
                 place.share += more;
                 free -= more;
                 passed += 1;
             }
             self.places.rotate_left(passed);
         }
+    }
+
+    /// For a take that has found nothing of its share, since an earlier one has gone on to the end of a batch.
+    pub(super) fn put_back(&mut self, ticket: Ticket, wanted: usize, now: Instant) {
+        self.places.retain(|place| place.ticket != Some(ticket));
+        self.places.push_front(Place::new(Some(ticket), wanted, now));
     }
 
     /// Whether a deal may find unread messages that the last one has not.
@@ -225,7 +235,7 @@ mod tests {
     }
 
     fn take(line: &mut Line, ticket: Option<Ticket>, count: usize, supply: usize, now: Instant) -> usize {
-        line.deal(&[Demand { ticket, count }], Supply { count: supply, applied: 7 }, now)[0]
+        line.deal(&[Demand { ticket, count }], Supply { count: supply, applied: 7, is_batched: false }, now)[0]
     }
 
     fn told(line: &mut Line) -> Vec<u64> {
@@ -258,12 +268,36 @@ mod tests {
     }
 
     #[test]
+    fn freed_locks_go_whole_to_the_first_place_and_wake_no_other() {
+        let now = Instant::now();
+        let mut line = line_of([500; 3], now);
+        let mut acquire = |gateway, count| {
+            let demand = Demand { ticket: Some(Ticket { wants_rest: false, ..ticket(gateway) }), count: 500 };
+            let share = line.deal(&[demand], Supply { count, applied: 7, is_batched: true }, now)[0];
+            (share, told(&mut line))
+        };
+        assert_eq!(acquire(9, 500), (0, vec![0]));
+        assert_eq!(acquire(8, 1_100), (0, vec![1, 2]));
+        assert_eq!(line.places.iter().map(|place| place.share).collect::<Vec<_>>(), [0, 500, 0, 500, 100]);
+    }
+
+    #[test]
+    fn a_take_that_has_lost_its_share_is_the_next() {
+        let now = Instant::now();
+        let mut line = line_of([1; 3], now);
+        assert_eq!(take(&mut line, Some(ticket(0)), 1, 1, now), 1);
+        line.put_back(ticket(0), 1, now);
+        assert!(line.call_first(now));
+        assert_eq!(told(&mut line), [0]);
+    }
+
+    #[test]
     fn takes_without_a_place_overtake_nobody_and_share_evenly() {
         let now = Instant::now();
         let mut line = line_of([1; 3], now);
         assert_eq!(take(&mut line, None, 10, 3, now), 0);
         let takes = [None, None].map(|ticket| Demand { ticket, count: usize::MAX });
-        assert_eq!(line.deal(&takes, Supply { count: 13, applied: 8 }, now), [5, 5]);
+        assert_eq!(line.deal(&takes, Supply { count: 13, applied: 8, is_batched: false }, now), [5, 5]);
         assert_eq!(line.wanted(), 3);
     }
 

@@ -208,6 +208,7 @@ impl Cursors {
             return Ok(of_readers);
         }
 
+        handle.await_recall().await?;
         // A log that refuses this must still be trimmed.
         let until_spent = self.retire_spent(handle).await.unwrap_or(REST);
         let until_resumed = self.announce_resumed(handle)?;

@@ -9,8 +9,9 @@ use model::partition::{Extent, PartitionMachine};
 use model::stream::{Change, Command, Cursor, CursorRef, DeleteScope, Deletion, Id, Receipt, Take};
 use tokio::time::Instant;
 
-use super::Result;
+use super::{Result, extent_of};
 use crate::cursors::keys::Share;
+use crate::cursors::queue::records::Visible;
 use crate::cursors::{Cursors, Handle};
 use crate::peer::streams::CallError;
 
@@ -43,12 +44,13 @@ impl Windows {
     pub(super) fn show(&mut self, handle: &Handle) {
         for (which, (window, share, _)) in &mut self.0 {
             let _closed = handle.named(*which, |cursor, machine| {
+                let end = extent_of(cursor, machine).next;
                 // A window lets acknowledged messages go only when it is asked for a free one.
-                if window.is_full(machine.last_stable_offset()) {
+                if window.is_full(end) {
                     free(window, cursor, machine, 1);
                     share.exempt(window, cursor.owned_count());
                 }
-                share.show(window, machine.last_stable_offset());
+                share.show(window, end);
             });
         }
     }
@@ -109,17 +111,23 @@ impl Windows {
             Change::Take(Take { skipped, .. }) | Change::Skip(skipped) => {
                 skipped.within(i64::MAX).into_iter().flatten().for_each(|(from, to)| window.touch(from, to));
             }
-            Change::RemoveConsumer(_) => window.touch(0, i64::MAX),
+            Change::Acknowledge(acknowledge) => {
+                for range in acknowledge.ranges.iter().filter(|range| range.first <= range.last) {
+                    window.touch(range.first, range.last.saturating_add(1));
+                }
+            }
+            Change::RemoveConsumer(_) | Change::Dismiss(_) => window.touch(0, i64::MAX),
             // These may bring back messages that the window has passed, or end the order.
             Change::Claim(_)
             | Change::Seek(_)
+            | Change::Replace(_)
             | Change::Revive(_)
             | Change::GiveBack(_)
             | Change::Configure(_)
             | Change::Close => {
                 self.0.remove(&which);
             }
-            Change::AddConsumer(_) | Change::Letters(_) | Change::Pause(_) => {}
+            Change::AddConsumer(_) | Change::Letters(_) | Change::Pause(_) | Change::Recall => {}
             // A change gets these forms only as it is proposed.
             Change::TakeRanges(_) | Change::AcceptIds(_) | Change::AcceptOffsets(_) => {
                 self.0.remove(&which);
@@ -136,7 +144,7 @@ fn touch_pending(window: &mut Window, handle: &Handle, which: CursorRef, ids: &[
 
 /// Up to `count` offsets that may be handed out, ascending.
 pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Vec<i64> {
-    let extent = machine.stable_extent();
+    let extent = extent_of(cursor, machine);
     window.follow(extent.start);
     window.free(count, 0, |offset| {
         if cursor.is_owned(offset) {
@@ -150,7 +158,7 @@ pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMach
 }
 
 fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wanted {
-    let Extent { start, next } = machine.stable_extent();
+    let Extent { start, next } = extent_of(cursor, machine);
     window.wanted(next, |from| {
         let unread = cursor.unread(Extent { start: start.max(from), next });
         unread.flat_map(|(from, to)| machine.stream().present(from, to))
@@ -177,14 +185,14 @@ impl Cursors {
             // A message that waits for its retry is pending.
             share.exempt(window, cursor.owned_count());
             window.allow(share.count(window.size()));
-            let wanted =
-                (is_short && window.can_read(machine.last_stable_offset())).then(|| wanted(window, cursor, machine))?;
+            let can_read = window.can_read(extent_of(cursor, machine).next);
+            let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
             share.count(window.size() + wanted.offsets.len());
-            Some((by.clone(), wanted))
+            Some((Visible::of(cursor), by.clone(), wanted))
         })?;
 
-        if let Some(((by, wanted), window)) = next.zip(windows.of(which)) {
-            window.learn(self.read_keys(handle, &by, wanted).await.map_err(|_| CallError::Retry)?);
+        if let Some(((visible, by, wanted), window)) = next.zip(windows.of(which)) {
+            window.learn(self.read_keys(visible, handle, &by, wanted).await.map_err(|_| CallError::Retry)?);
         }
         Ok(())
     }

@@ -146,6 +146,7 @@ impl Cursors {
             | CursorCall::Accept(_)
             | CursorCall::AcceptAndDelete(..)
             | CursorCall::ClaimIdle { .. }
+            | CursorCall::Replace { .. }
             | CursorCall::AddConsumer(_)
             | CursorCall::RemoveConsumer(_) => return Err(StreamRefusal::Exists.into()),
         }))

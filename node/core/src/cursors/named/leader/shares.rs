@@ -10,7 +10,7 @@ use super::jobs::Waiting;
 use super::leases::until_due;
 use super::line::{Demand, Supply};
 use super::ordered::{self, Windows};
-use super::{Result, WAIT};
+use super::{Result, WAIT, extent_of};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle};
 use crate::peer::streams::{CallError, Outcome, Ticket};
@@ -20,7 +20,7 @@ const COUNTED_MAX: usize = 16 * PAGE_MAX;
 
 impl Cursors {
     /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
-    /// to deal, and the takes keep their counts.
+    /// to deal, and the takes keep their counts. `credit` is the cursor's once the offsets `accepted` are settled.
     pub(super) fn share_out(
         &self,
         handle: &Handle,
@@ -28,6 +28,7 @@ impl Cursors {
         which: CursorRef,
         takes: &mut [Waiting],
         accepted: &[i64],
+        credit: usize,
     ) -> Result<bool> {
         let lines = &handle.of_named.lines;
         let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
@@ -39,20 +40,20 @@ impl Cursors {
         let supply = handle.named(which, |cursor, machine| {
             // No entry marks the end of a pause, so the line stays behind the log until then.
             if cursor.pause_at(now_ms).is_some() {
-                return Supply { count: 0, applied: 0 };
+                return Supply { count: 0, applied: 0, is_batched: false };
             }
+            let extent = extent_of(cursor, machine);
             // Messages that the filter has yet to see would move the line for nothing.
             let end = if cursor.filter().is_empty() { i64::MAX } else { filtered };
             let unread = match windows.of(which) {
                 Some(window) => ordered::free(window, cursor, machine, wanted).partition_point(|offset| *offset < end),
-                None => cursor.unread_before(end, machine.stream(), machine.stable_extent()) as usize,
+                None => cursor.unread_before(end, machine.stream(), extent) as usize,
             };
-            let due =
-                cursor.due(now_ms, machine.stable_extent()).filter(|offset| accepted.binary_search(offset).is_err());
+            let due = cursor.due(now_ms, extent).filter(|offset| accepted.binary_search(offset).is_err());
             // So would due messages whose record is gone.
-            let due = due.filter(|offset| machine.stream().has(*offset, machine.stable_extent()));
-            let count = due.take(wanted).count() + unread.min(cursor.credit_after(accepted));
-            Supply { count, applied: machine.applied().0 }
+            let due = due.filter(|offset| machine.stream().has(*offset, extent));
+            let count = due.take(wanted).count() + unread.min(credit);
+            Supply { count, applied: machine.applied().0, is_batched: cursor.share().is_some() }
         })?;
 
         let (shares, has_places) =
@@ -141,6 +142,6 @@ impl Handle {
 
 /// The log's applied index, if the cursor has unread messages and may hand out more.
 fn unread_at(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<u64> {
-    let has_unread = cursor.credit() > 0 && cursor.unread(machine.stable_extent()).next().is_some();
+    let has_unread = cursor.credit() > 0 && cursor.unread(extent_of(cursor, machine)).next().is_some();
     (has_unread && cursor.pause_at(now_ms).is_none()).then_some(machine.applied().0)
 }

@@ -1,5 +1,6 @@
 //! Retires the messages whose last delivery is over, although no client pulls, and reports them to a listener.
 //! Invariant: a message is retired here only with room for its report. Without a listener it waits for a pull.
+//! A share group has no reports.
 use std::time::Duration;
 
 use model::partition::PartitionMachine;
@@ -12,24 +13,30 @@ use crate::cursors::{Advisory, ConsumerEvent, Cursors, Handle, StreamHandle};
 impl Cursors {
     /// Returns when the next message may be spent.
     pub(super) async fn retire_spent(&self, handle: &Handle) -> Result<Duration> {
-        let Some(listener) = self.0.advisory_listener.lock().clone() else { return Ok(Duration::MAX) };
+        let listener = self.0.advisory_listener.lock().clone();
         let now_ms = self.clock().wall_ms();
         let mut pause = Duration::MAX;
         let mut retirements = Vec::new();
         handle.machine(|machine| {
             for (which, cursor) in machine.stream().cursors() {
-                let Some(limit) = cursor.rules().delivery_limit else { continue };
+                let is_reported = cursor.share().is_none();
+                let limit = cursor.rules().delivery_limit.filter(|_| listener.is_some() || !is_reported);
+                let Some(limit) = limit else { continue };
                 let (receipts, until_next) = spent(cursor, machine, now_ms);
                 pause = pause.min(until_next);
                 if !receipts.is_empty() {
-                    retirements.push((which, cursor.name().to_owned(), limit, receipts));
+                    retirements.push((which, is_reported.then(|| cursor.name().to_owned()), limit, receipts));
                 }
             }
         })?;
 
         for (which, name, limit, receipts) in retirements {
             pause = Duration::ZERO;
-            let Ok(room) = listener.try_reserve() else { break };
+            let Some((name, listener)) = name.zip(listener.as_ref()) else {
+                handle.settle(which, receipts).await?;
+                continue;
+            };
+            let Ok(room) = listener.try_reserve() else { continue };
             let offsets = handle.settle(which, receipts).await?;
             let cursor = StreamHandle::of_queue(handle.queue.clone()).cursor(&name);
             room.send(Advisory { cursor, event: ConsumerEvent::Spent { offsets, delivery_limit: limit.into() } });

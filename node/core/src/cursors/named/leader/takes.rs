@@ -5,39 +5,49 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Cursor, CursorRef, Reply, StreamRefusal};
+use model::stream::{self, Change, Command, Cursor, CursorRef, Position, Reply, StreamRefusal};
 
-use super::jobs::Waiting;
+use super::jobs::{Taken, Waiting};
 use super::ordered::{self, Windows};
-use super::{Result, seen};
+use super::{Result, extent_of, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::cursors::{ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
+use crate::cursors::{Acquired, ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
+use crate::log::StoredBatch;
 use crate::peer::streams::CallError;
 
 pub(super) struct Planned {
-    which: CursorRef,
-    waiting: Waiting,
-    entries: Vec<StreamEntry>,
-    skipped: Ranges,
-    seen: ReadWatermark,
+    pub(super) which: CursorRef,
+    pub(super) waiting: Waiting,
+    pub(super) entries: Vec<StreamEntry>,
+    pub(super) portion: Portion,
+    pub(super) skipped: Ranges,
+    pub(super) seen: ReadWatermark,
     /// The plan has left messages that could be handed out.
-    has_more: bool,
+    pub(super) has_more: bool,
+}
+
+/// What the take of a share group has instead of entries.
+#[derive(Default)]
+pub(super) struct Portion {
+    pub(super) messages: Vec<Position>,
+    pub(super) batches: Vec<StoredBatch>,
 }
 
 /// The next unread offsets of a cursor.
 #[derive(Default)]
-struct Unread {
+pub(super) struct Unread {
     /// Ascending.
-    offsets: Vec<i64>,
+    pub(super) offsets: Vec<i64>,
     /// The ranges of removed records among them.
-    removed: Vec<(i64, i64)>,
-    has_more: bool,
+    pub(super) removed: Vec<(i64, i64)>,
+    pub(super) has_more: bool,
 }
 
 impl Planned {
     pub(super) fn command(&self) -> Command {
         let Waiting { take: TakeRequest { consumer, .. }, token, .. } = &self.waiting;
-        let messages = self.entries.iter().map(|entry| entry.position).collect();
+        let messages =
+            self.entries.iter().map(|entry| entry.position).chain(self.portion.messages.iter().copied()).collect();
         let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
         Command::Change(self.which, Change::Take(take))
     }
@@ -46,6 +56,22 @@ impl Planned {
         // A take that has lost messages to a trim, or to newer ones of their keys, looks again.
         let left = self.has_more || entries.len() < self.entries.len();
         Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
+    }
+
+    /// Answers a take that would change nothing.
+    pub(super) fn answer_idle(self) {
+        let taken = Taken { page: self.page(Vec::new()), acquired: Acquired::default() };
+        let _gone = self.waiting.responder.send(Ok(taken));
+    }
+
+    /// The messages of the portion that apply has given to this take.
+    fn acquired(&mut self, handle: &Handle) -> Result<Acquired> {
+        let Portion { messages, batches } = std::mem::take(&mut self.portion);
+        let Some((first, last)) = messages.first().zip(messages.last()) else { return Ok(Acquired::default()) };
+        handle.named(self.which, |cursor, _| {
+            let leased = cursor.leased_ranges(first.offset, last.offset + 1);
+            Acquired::of(batches, leased.filter(|range| range.token == self.waiting.token))
+        })
     }
 }
 
@@ -74,9 +100,9 @@ impl Waiting {
 }
 
 impl Unread {
-    fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+    pub(super) fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut unread = Unread::default();
-        for (mut from, to) in cursor.unread(machine.stable_extent()) {
+        for (mut from, to) in cursor.unread(extent_of(cursor, machine)) {
             for (first, end) in machine.stream().present(from, to).chain([(to, to)]) {
                 if from < first {
                     unread.removed.push((from, first));
@@ -93,9 +119,9 @@ impl Unread {
     }
 
     /// With order by key. Removed records are passed once no unread one is before them.
-    fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+    pub(super) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut offsets = ordered::free(window, cursor, machine, count + 1);
-        let has_more = offsets.len() > count || window.can_read(machine.last_stable_offset());
+        let has_more = offsets.len() > count || window.can_read(extent_of(cursor, machine).next);
         offsets.truncate(count);
         Unread { offsets, has_more, ..Unread::of(cursor, machine, 0) }
     }
@@ -110,6 +136,7 @@ impl Cursors {
         which: CursorRef,
         count: usize,
         accepted: &[i64],
+        credit: usize,
     ) -> Result<(Unread, Fetched)> {
         let now_ms = self.clock().wall_ms();
         let (unread, due, progress, filter) = handle.named(which, |cursor, machine| {
@@ -121,7 +148,6 @@ impl Cursors {
             let due = cursor.due(now_ms, machine.stable_extent()).take(count + PAGE_MAX).filter(is_repeatable);
             let due: BTreeSet<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
 
-            let credit = cursor.credit_after(accepted);
             let new = (count - due.len()).min(credit);
             let mut unread = match windows.of(which) {
                 Some(window) => Unread::free(window, cursor, machine, new),
@@ -153,26 +179,20 @@ impl Cursors {
         let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
         let seen = handle.machine(seen)?;
         self.read_ahead(handle, windows, which, count).await?;
-        let is_dealt = self.share_out(handle, windows, which, &mut takes, accepted)?;
+        let credit = handle.named(which, |cursor, _| cursor.credit_after(accepted))?;
+        let is_dealt = self.share_out(handle, windows, which, &mut takes, accepted, credit)?;
         // One message beyond the shares shows whether more are left.
         let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
-        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted).await?;
+        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted, credit).await?;
         // Compaction or a transaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
-            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted).await?;
+            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted, credit).await?;
         }
 
         let read = unread.offsets.iter().take_while(|offset| fetched.stopped_at.is_none_or(|stop| **offset < stop));
         let passed =
             read.filter(|offset| fetched.entries.binary_search_by_key(*offset, |entry| entry.position.offset).is_err());
         let mut skipped: Vec<(i64, i64)> = passed.map(|offset| (*offset, offset + 1)).chain(unread.removed).collect();
-        skipped.sort_unstable();
-        // A seek can make a due message unread too.
-        skipped.dedup_by(|later, earlier| {
-            let overlaps = later.0 < earlier.1;
-            earlier.1 = if overlaps { earlier.1.max(later.1) } else { earlier.1 };
-            overlaps
-        });
 
         // A skipped message may free its key.
         let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
@@ -197,13 +217,12 @@ impl Cursors {
             let is_idle =
                 entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
 
-            let skipped = Ranges::of(std::mem::take(&mut skipped));
+            let skipped = joined(std::mem::take(&mut skipped));
             let has_more = waiting.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
-            let one = Planned { which, waiting, entries, skipped, seen, has_more };
+            let one = Planned { which, waiting, entries, portion: Portion::default(), skipped, seen, has_more };
             if is_idle {
-                let page = one.page(Vec::new());
-                handle.see(which, one.waiting.take.consumer, self.clock().wall_ms());
-                let _gone = one.waiting.responder.send(Ok(page));
+                handle.see(which, one.waiting.take.consumer.clone(), self.clock().wall_ms());
+                one.answer_idle();
             } else {
                 planned.push(one);
             }
@@ -219,6 +238,7 @@ impl Cursors {
     ) {
         handle.note_room(planned.which, &reply);
         let entries = match reply {
+            Ok(Reply::Claimed(_)) if !planned.portion.messages.is_empty() => Ok(Vec::new()),
             Ok(Reply::Claimed(taken))
                 if taken.messages.iter().eq(planned.entries.iter().map(|entry| &entry.position)) =>
             {
@@ -232,7 +252,19 @@ impl Cursors {
             Ok(Reply::Changed(_) | Reply::Deleted(_)) => Err(CallError::Retry),
             Err(refusal) => Err(refusal.into()),
         };
-        let page = entries.map(|entries| planned.page(entries));
-        let _gone = planned.waiting.responder.send(page);
+        let taken =
+            entries.and_then(|entries| Ok(Taken { page: planned.page(entries), acquired: planned.acquired(handle)? }));
+        let _gone = planned.waiting.responder.send(taken);
     }
+}
+
+/// Takes ranges in any order. They may overlap, since a seek can make a due message unread too.
+pub(super) fn joined(mut ranges: Vec<(i64, i64)>) -> Ranges {
+    ranges.sort_unstable();
+    ranges.dedup_by(|later, earlier| {
+        let overlaps = later.0 < earlier.1;
+        earlier.1 = if overlaps { earlier.1.max(later.1) } else { earlier.1 };
+        overlaps
+    });
+    Ranges::of(ranges)
 }

@@ -10,6 +10,7 @@ use model::named::Named;
 use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
 use tokio::time::{Instant, sleep};
 
+use super::holders::recalls;
 use super::jobs::{Job, TURN_MAX, Waiting};
 use super::leases::prolongations;
 use super::ordered::{UNUSED, Windows};
@@ -32,6 +33,8 @@ impl Cursors {
         let mut term = 0;
         let mut stall = Duration::ZERO;
         let mut windows = Windows::default();
+        // Set until this leader refuses a turn, whose callers may then give up what they hold.
+        let mut has_recalled = false;
         loop {
             let jobs = tokio::select! {
                 biased;
@@ -44,17 +47,27 @@ impl Cursors {
             let before = std::mem::replace(&mut term, status.borrow().term);
             if !leads || before != term {
                 windows.clear();
+                has_recalled = false;
             }
             if before != term {
                 stall = STALL_MAX;
             }
-            if leads && (stall < STALL_MIN || Box::pin(self.prolong(&handle, stall)).await) {
+            if leads && !has_recalled {
+                has_recalled = Box::pin(self.recall(&handle)).await;
+            }
+            if has_recalled && (stall < STALL_MIN || Box::pin(self.prolong(&handle, stall)).await) {
                 let began = Instant::now();
-                Box::pin(self.turn(&handle, &mut windows, jobs)).await;
+                has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await;
                 stall = began.elapsed();
                 windows.show(&handle);
             }
         }
+    }
+
+    /// The consumers of share groups do not outlive a leader. Returns whether the recall is committed, or not needed.
+    async fn recall(&self, handle: &Handle) -> bool {
+        let Ok(commands) = handle.machine(recalls) else { return false };
+        commands.is_empty() || self.propose(handle, commands).await.is_some()
     }
 
     /// A lease runs from the proposal of its take. So after a stall the gateways get time to send the messages or give
@@ -69,7 +82,8 @@ impl Cursors {
         commands.is_empty() || self.propose(handle, commands).await.is_some()
     }
 
-    async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) {
+    /// Returns false if its entry may not be committed.
+    async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) -> bool {
         let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
@@ -84,43 +98,45 @@ impl Cursors {
                     of_cursor.push(waiting);
                 }
                 Job::Run(command, responder) => {
-                    others.push(command);
-                    responders.push(responder);
+                    // The locks that a share group's consumer frees are for the takes of the same entry.
+                    let overtakes = matches!(command, Command::Change(_, Change::Acknowledge(_)));
+                    let place = if overtakes { leading_accepts(&others) } else { others.len() };
+                    others.insert(place, command);
+                    responders.insert(place, responder);
                 }
                 Job::Configure(which, changes, responder) => {
                     let Ok(stored) = handle.named(which, |cursor, _| cursor.rules().clone()) else { continue };
                     others.push(configure(which, stored, &others, &changes));
                     responders.push(responder);
                 }
+                Job::Pass(responder) => _ = responder.send(Ok(())),
             }
         }
 
         // Only acknowledgements come before the takes: they make room, and any other command may spoil a plan.
-        let accepts = others.iter().take_while(|command| only_accepts(command)).count();
+        let accepts = leading_accepts(&others);
         let later = others.split_off(accepts);
         let mut planned: Vec<Planned> = Vec::new();
         for (which, waiting) in takes {
-            let accepted = accepted_by(&others, which);
-            planned.extend(self.plan(handle, windows, which, waiting, &accepted).await.unwrap_or_default());
+            let of_cursor = if handle.named(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
+                Box::pin(self.plan_batches(handle, windows, which, waiting, &others)).await
+            } else {
+                self.plan(handle, windows, which, waiting, &accepted_by(&others, which)).await
+            };
+            planned.extend(of_cursor.unwrap_or_default());
         }
         let commands: Vec<Command> =
             others.into_iter().chain(planned.iter().map(Planned::command)).chain(later).collect();
         if commands.is_empty() {
-            return;
+            return true;
         }
 
         commands.iter().for_each(|command| windows.expect(handle, command));
-        let changes_maintenance = |command: &Command| {
-            matches!(
-                command,
-                Command::Open { .. }
-                    | Command::EndLoad(_)
-                    | Command::Reader(_)
-                    | Command::Change(_, Change::Close | Change::Configure(_) | Change::Pause(_))
-            )
-        };
         let needs_maintenance = commands.iter().any(changes_maintenance);
-        let Some(mut replies) = self.propose(handle, commands).await else { return windows.clear() };
+        let Some(mut replies) = self.propose(handle, commands).await else {
+            windows.clear();
+            return false;
+        };
         if needs_maintenance {
             handle.of_named.needs_maintenance.notify_one();
         }
@@ -132,6 +148,7 @@ impl Cursors {
         for (planned, reply) in planned.into_iter().zip(taken) {
             self.answer(handle, planned, reply).await;
         }
+        true
     }
 
     /// `None` if the commands may not be committed.
@@ -154,8 +171,20 @@ impl Cursors {
     }
 }
 
-fn only_accepts(command: &Command) -> bool {
-    matches!(command, Command::Change(_, change) if change.only_accepts())
+/// How many of the first commands are acknowledgements that spoil no plan.
+fn leading_accepts(commands: &[Command]) -> usize {
+    let accepts = |change: &Change| change.only_accepts() || matches!(change, Change::Acknowledge(_));
+    commands.iter().take_while(|command| matches!(command, Command::Change(_, change) if accepts(change))).count()
+}
+
+fn changes_maintenance(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Open { .. }
+            | Command::EndLoad(_)
+            | Command::Reader(_)
+            | Command::Change(_, Change::Close | Change::Configure(_) | Change::Pause(_) | Change::Replace(_))
+    )
 }
 
 /// The offsets that the receipts of these acknowledgements name for a cursor, ascending.

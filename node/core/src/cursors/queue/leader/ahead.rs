@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::{AGAIN, Leader, Now};
 use crate::cursors::keys::Share;
+use crate::cursors::queue::records::Visible;
 
 /// How often a window that the node's budget keeps small looks at the budget again.
 pub(super) const BUDGET_CHECK: Duration = Duration::from_millis(500);
@@ -77,7 +78,7 @@ impl Leader {
             let cursors = self.cursors.clone();
             let handle = self.handle.clone();
             ahead.reading = Some(Box::pin(async move {
-                let read = cursors.read_keys(&handle, &by, wanted).await.ok();
+                let read = cursors.read_keys(Visible::Committed, &handle, &by, wanted).await.ok();
                 if read.is_none() {
                     sleep(AGAIN).await;
                 }

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::{AGAIN, CURSOR, Handle, Leader, TURN_MAX, pending};
 use crate::cursors::Cursors;
+use crate::cursors::queue::records::Visible;
 
 /// Bytes of committed batches that one check reads, unless one batch has more.
 const READ_BYTES: usize = 4 << 20;
@@ -111,7 +112,7 @@ async fn check(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> i64 
 
 /// Returns the first offset that was not read, once the missing ones before it are settled.
 async fn settle_missing(cursors: &Cursors, handle: &Handle, offsets: &[i64]) -> Option<i64> {
-    let located = cursors.stored_batches(&handle.local, offsets, READ_BYTES).await.ok()?;
+    let located = cursors.stored_batches(Visible::Committed, &handle.local, offsets, READ_BYTES).await.ok()?;
     if !located.missing.is_empty() {
         let ranges = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
         let command = Command::Settle(vec![Settlement { verdict: Verdict::Accept, ranges }]);

@@ -1,0 +1,123 @@
+//! Serves the consumers of share groups, who hold their messages only for as long as this leader leads.
+//! Invariant: the loop of turns recalls what earlier consumers hold before it proposes anything else.
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
+use model::cursor::ackset::AckSetRefusal;
+use model::named::Named;
+use model::partition::PartitionMachine;
+use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, StreamRefusal, Unsent};
+
+use super::Result;
+use super::jobs::Taken;
+use super::leases::retired;
+use crate::cursors::page::PAGE_MAX;
+use crate::cursors::{AcquireRequest, Acquired, ByteLimit, Cursors, Handle, TakeRequest};
+use crate::peer::streams::{CallError, Ticket};
+
+/// The ranges of one acknowledgement: more than a consumer holds, and few enough for a turn's entry.
+const ACKNOWLEDGED_MAX: usize = 4 * PAGE_MAX;
+/// The takes of one acquisition that only skip offsets or read keys. The consumer's next turn goes on from there.
+const TAKES_MAX: usize = 16;
+
+/// The commands that free what the consumers of share groups hold.
+pub(super) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
+    let shared = machine.stream().cursors().filter(|(_, cursor)| cursor.share().is_some());
+    let held = shared.filter(|(_, cursor)| cursor.consumers().next().is_some());
+    held.map(|(which, _)| Command::Change(which, Change::Recall)).collect()
+}
+
+impl Handle {
+    /// Asks no quorum: a deposed leader commits nothing, and a consumer that gets nothing asks again.
+    pub(in crate::cursors) fn find_share(&self, name: &str) -> Result<CursorRef> {
+        if !self.is_open() || self.has_expired() {
+            return Err(CallError::Retry);
+        }
+        let found = self.machine(|machine| match machine.stream().cursor(name) {
+            Some((which, cursor)) if cursor.share().is_some() => Ok(which),
+            None if machine.stream().reader(name).is_none() => Err(StreamRefusal::NoCursor),
+            _ => Err(StreamRefusal::Exists),
+        })?;
+        Ok(found?)
+    }
+
+    /// Has the loop take a turn, so that the recall comes even if no consumer does.
+    pub(super) async fn await_recall(&self) -> Result<()> {
+        if self.machine(recalls)?.is_empty() { Ok(()) } else { self.of_named.turns.pass().await }
+    }
+
+    pub(in crate::cursors) async fn acknowledge_held(
+        &self,
+        which: CursorRef,
+        consumer: &str,
+        ranges: Vec<Acknowledgement>,
+    ) -> Result<()> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        if ranges.len() > ACKNOWLEDGED_MAX {
+            return Err(StreamRefusal::Invalid(AckSetRefusal::TooMany).into());
+        }
+
+        // No gateway repeats this command, so it never follows its own request's take.
+        let acknowledge = Acknowledge { consumer: consumer.to_owned(), take_token: None, ranges };
+        self.of_named.turns.run(Command::Change(which, Change::Acknowledge(acknowledge))).await?;
+        self.note_letters(which);
+        Ok(())
+    }
+
+    /// Queues the command at once, so that no later dismissal counts these deliveries.
+    pub(in crate::cursors) fn give_back(&self, which: CursorRef, unsent: Unsent) {
+        let _or_recalled = self.of_named.turns.queue(Command::Change(which, Change::GiveBack(Named(unsent))));
+    }
+
+    /// Writes nothing for a consumer that owns nothing.
+    pub(in crate::cursors) fn dismiss(
+        self: Arc<Self>,
+        which: CursorRef,
+        consumer: &str,
+    ) -> BoxFuture<'static, Result<()>> {
+        if self.named(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
+            return Box::pin(ready(Ok(())));
+        }
+        let dismissed = self.of_named.turns.queue(Command::Change(which, Change::Dismiss(consumer.to_owned())));
+        Box::pin(async move { dismissed.await.map(|_| self.note_letters(which)) })
+    }
+}
+
+impl Cursors {
+    /// Cuts the batches here, so that no turn waits for that.
+    pub(in crate::cursors) async fn acquire_here(
+        &self,
+        handle: &Handle,
+        which: CursorRef,
+        consumer: &str,
+        wanted: AcquireRequest<'_>,
+        token: u64,
+        ticket: Option<Ticket>,
+    ) -> Result<Acquired> {
+        // Spent messages count as due, and would give the line turn after turn until the next round of maintenance.
+        let now_ms = self.clock().wall_ms();
+        let spent = handle.named(which, |cursor, machine| retired(cursor, machine, now_ms, PAGE_MAX))?;
+        handle.settle(which, spent).await?;
+
+        let fit = Some(ByteLimit { bytes: wanted.bytes, overhead: 0, is_strict: !wanted.at_least_one });
+        for _ in 0..TAKES_MAX {
+            let take = TakeRequest { consumer: consumer.to_owned(), count: wanted.count.clamp(1, PAGE_MAX) };
+            let Taken { page, acquired } =
+                handle.of_named.turns.take(which, take, fit, token, ticket, wanted.is_exact).await?;
+            if !acquired.ranges.is_empty() {
+                let batches: Vec<Bytes> = acquired.batches.iter().map(|batch| batch.bytes.clone()).collect();
+                handle.local.traffic().note_fetched(&batches, acquired.count());
+                handle.of_named.records_read.fetch_add(acquired.count() as u64, Ordering::Relaxed);
+                return Ok(acquired.cut());
+            }
+            if page.left == 0 {
+                break;
+            }
+        }
+        Ok(Acquired::default())
+    }
+}
