@@ -5,9 +5,9 @@ mod doors;
 mod membership;
 mod parts;
 #[cfg(test)]
-mod share_tests;
-#[cfg(test)]
 mod share_member_tests;
+#[cfg(test)]
+mod share_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

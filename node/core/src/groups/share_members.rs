@@ -105,12 +105,6 @@ impl Groups {
         Ok(self.ask_share_group(group, None).await?.ok())
     }
 
-    /// Whether the group that was created with `index` exists, and is not being deleted.
-    pub(crate) async fn share_group_lives(&self, group: &str, index: u64) -> Result<bool, ShareGroupError> {
-        let summary = self.share_group(group).await?;
-        Ok(summary.is_some_and(|summary| summary.state.index == index && !summary.state.is_deleting))
-    }
-
     /// Changes a share group from any node, and returns the group after that. The caller has checked the rights.
     pub(crate) async fn change_share_group(
         &self,

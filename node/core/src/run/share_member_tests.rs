@@ -55,9 +55,8 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     assert_eq!(all.assigned.map(|spots| spots.len()), Some(4));
 
     let record = ShareChange::RecordTopic(ReadTopic { id: TOPIC, partitions: 4 });
-    let index = rooms.groups.change_share_group(GROUP, record).await.unwrap().state.index;
-    assert_eq!(rooms.groups.share_group_lives(GROUP, index).await, Ok(true));
-    assert_eq!(rooms.groups.share_group_lives(GROUP, index - 1).await, Ok(false));
+    let recorded = rooms.groups.change_share_group(GROUP, record).await.unwrap();
+    assert_eq!(rooms.groups.share_group(GROUP).await, Ok(Some(recorded)));
     let refusal = ShareGroupError::Coordinator(CoordinatorError::Refused(Code::NonEmptyGroup));
     assert_eq!(rooms.groups.change_share_group(GROUP, ShareChange::ForgetTopic(TOPIC)).await, Err(refusal));
 }

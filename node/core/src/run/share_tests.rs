@@ -205,7 +205,7 @@ async fn the_end_of_a_session_counts_only_its_own_sent_records() {
 
     assert_eq!(acquire(&old, JOBS).await, []);
     assert_eq!(acknowledge(&new, 1, LeaseVerdict::Accept).await, Ok(()));
-    assert_eq!(acquire(&new, JOBS).await, [(0, 2), (2, 1)]);
+    assert_eq!([acquire(&new, JOBS).await, acquire(&new, JOBS).await].concat(), [(0, 2), (2, 1)]);
     scene.node.stop().await;
 }
 

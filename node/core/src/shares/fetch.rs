@@ -7,10 +7,10 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use model::stream::{Acknowledgement, StreamRefusal};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::ShareError;
 use super::session::{Holder, Member, ShareSession};
+use super::{PARTITION_TIMEOUT, ShareError};
 use crate::access::{Caller, Permit, Read};
 use crate::base::{Error, Leader, PartitionRef};
 use crate::cursors::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor, ReadWatermark, StreamError};
@@ -241,7 +241,12 @@ impl Part {
             return;
         }
 
-        let outcome = cursors.acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted).await;
+        let committing = cursors.acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted);
+        let outcome = timeout(PARTITION_TIMEOUT, committing).await;
+        let Ok(outcome) = outcome else {
+            self.line = None;
+            return;
+        };
         if acknowledges {
             self.response.acknowledged = outcome.acknowledged.map_err(|error| unacknowledged(member, cursor, error));
         }

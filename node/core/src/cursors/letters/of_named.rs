@@ -99,7 +99,7 @@ impl Outbox for OfNamed<'_> {
 
     /// A share group may have been delivered a record whose transaction is aborted.
     fn visible(&self) -> Visible {
-        if self.is_share() { Visible::All } else { Visible::Unaborted }
+        if self.is_share() { Visible::Uncommitted } else { Visible::Unaborted }
     }
 
     async fn targets(&mut self, _: &Bytes, _: i64) -> Option<Vec<CursorId>> {
