@@ -7,6 +7,8 @@ mod parts;
 #[cfg(test)]
 mod share_member_tests;
 #[cfg(test)]
+mod share_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod transaction_tests;
