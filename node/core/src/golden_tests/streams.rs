@@ -78,6 +78,7 @@ fn calls() {
         let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
         let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
         let pull = Pull { take: TakeRequest { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
+        let from = CursorStart::Offset(300);
         variants!(golden, CursorCall {
             Describe: CursorCall::Describe;
             Consumers: CursorCall::Consumers { after: Some(name()) };
@@ -104,7 +105,7 @@ fn calls() {
             AcceptAndDelete: CursorCall::AcceptAndDelete(vec![ID], DeletePolicy::OnlyAcknowledged);
             ClaimIdle: CursorCall::ClaimIdle { take: pull.take.clone(), min_idle_ms: 60_000, token: TOKEN };
             Pause: CursorCall::Pause { generation: 70_000, until_ms: Some(NOW) };
-            Replace: CursorCall::Replace { generation: 70_000, from: CursorStart::Offset(300), rules: Named::default() };
+            Replace: CursorCall::Replace { generation: 70_000, from, rules: Named::default() };
         });
     });
 }

@@ -46,8 +46,8 @@ pub(super) struct Unread {
 impl Planned {
     pub(super) fn command(&self) -> Command {
         let Waiting { take: TakeRequest { consumer, .. }, token, .. } = &self.waiting;
-        let messages =
-            self.entries.iter().map(|entry| entry.position).chain(self.portion.messages.iter().copied()).collect();
+        let mut messages = self.portion.messages.clone();
+        messages.extend(self.entries.iter().map(|entry| entry.position));
         let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
         Command::Change(self.which, Change::Take(take))
     }

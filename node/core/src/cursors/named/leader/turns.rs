@@ -33,7 +33,6 @@ impl Cursors {
         let mut term = 0;
         let mut stall = Duration::ZERO;
         let mut windows = Windows::default();
-        // Set until this leader refuses a turn, whose callers may then give up what they hold.
         let mut has_recalled = false;
         loop {
             let jobs = tokio::select! {
@@ -82,7 +81,8 @@ impl Cursors {
         commands.is_empty() || self.propose(handle, commands).await.is_some()
     }
 
-    /// Returns false if its entry may not be committed.
+    /// Returns false if a recall must follow: consumers give up their messages after an entry that may not be
+    /// committed, and the cursors of a copy have consumers that never were here.
     async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) -> bool {
         let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
         let mut others = Vec::new();
@@ -133,6 +133,7 @@ impl Cursors {
 
         commands.iter().for_each(|command| windows.expect(handle, command));
         let needs_maintenance = commands.iter().any(changes_maintenance);
+        let loads = commands.iter().any(|command| matches!(command, Command::EndLoad(_)));
         let Some(mut replies) = self.propose(handle, commands).await else {
             windows.clear();
             return false;
@@ -148,7 +149,7 @@ impl Cursors {
         for (planned, reply) in planned.into_iter().zip(taken) {
             self.answer(handle, planned, reply).await;
         }
-        true
+        !loads
     }
 
     /// `None` if the commands may not be committed.
