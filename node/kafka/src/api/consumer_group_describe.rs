@@ -1,5 +1,5 @@
 //! ConsumerGroupDescribe (69): members, epochs, and current and target assignments of consumer-protocol groups.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use model::assign::Spot;
@@ -11,7 +11,7 @@ use wire::kafka::messages::consumer_group_describe::{Assignment, DescribedGroup,
 use wire::kafka::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{operations, read};
+use super::groups::{by_topic, operations, read, topic_name};
 use super::uuid;
 use crate::Call;
 
@@ -100,15 +100,11 @@ fn member(image: &Image, group: &Consumer, id: &String, member: &ConsumerMember,
 }
 
 fn assignment(image: &Image, spots: &BTreeSet<Spot>) -> Assignment {
-    let mut topics = BTreeMap::<_, Vec<i32>>::new();
-    for spot in spots {
-        topics.entry(spot.topic).or_default().push(spot.partition.0);
-    }
     let named = |(id, partitions)| TopicPartitions {
         topic_id: uuid(id),
-        topic_name: image.topic_by_id(id).map(|topic| Str::from(topic.name.clone())).unwrap_or_default(),
+        topic_name: topic_name(image, id),
         partitions,
         ..Default::default()
     };
-    Assignment { topic_partitions: topics.into_iter().map(named).collect(), ..Default::default() }
+    Assignment { topic_partitions: by_topic(spots).map(named).collect(), ..Default::default() }
 }

@@ -14,7 +14,7 @@ use wire::kafka::messages::consumer_group_heartbeat::{request, response};
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{code, migration};
+use super::groups::{by_topic, code, migration, subscribed};
 use super::uuid;
 use crate::Call;
 use crate::errors::KafkaError;
@@ -109,13 +109,9 @@ fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit
         named: Vec::new(),
         migration: migration(call),
     };
-    let names = |names: Vec<Str>| {
-        let names: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
-        names.into_iter().collect()
-    };
     let beating = GroupHeartbeat {
         beat,
-        names: request.subscribed_topic_names.map(names),
+        names: request.subscribed_topic_names.map(subscribed),
         pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),
         assignor,
     };
@@ -162,17 +158,6 @@ async fn assigned(call: &Call, group: &str, member: &str, mut news: Option<BTree
 }
 
 fn assignment(assigned: &BTreeSet<Spot>) -> response::Assignment {
-    let mut topics = Vec::<response::TopicPartitions>::new();
-    for spot in assigned {
-        let topic_id = uuid(spot.topic);
-        match topics.last_mut() {
-            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(spot.partition.0),
-            _ => topics.push(response::TopicPartitions {
-                topic_id,
-                partitions: vec![spot.partition.0],
-                ..Default::default()
-            }),
-        }
-    }
-    response::Assignment { topic_partitions: topics, ..Default::default() }
+    let topic = |(id, partitions)| response::TopicPartitions { topic_id: uuid(id), partitions, ..Default::default() };
+    response::Assignment { topic_partitions: by_topic(assigned).map(topic).collect(), ..Default::default() }
 }

@@ -1,9 +1,11 @@
 //! Shared by the group APIs: member identities, Kafka's codes for a coordinator's errors, and partition lookups.
-use model::PartitionIndex;
+use std::collections::{BTreeMap, BTreeSet};
+
 use model::assign::Spot;
 use model::controller::security::Resource;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Group, Migration, Offset, Who};
+use model::{PartitionIndex, TopicId};
 use node_core::access::Describe;
 use node_core::groups::CoordinatorError;
 use wire::kafka::subscription::Partitions;
@@ -62,12 +64,32 @@ pub(super) fn migration(call: &Call) -> Migration {
 }
 
 /// Resolves partitions by topic name, and skips those that do not exist.
-pub(super) fn spots(image: &Image, named: Partitions) -> std::collections::BTreeSet<Spot> {
+pub(super) fn spots(image: &Image, named: Partitions) -> BTreeSet<Spot> {
     let of = |(name, indexes): (String, Vec<i32>)| {
         let topic = image.topic(&name);
         indexes.into_iter().filter_map(move |index| spot(topic?, index).ok())
     };
     named.into_iter().flat_map(of).collect()
+}
+
+/// The partitions of an assignment, for each topic.
+pub(super) fn by_topic(spots: &BTreeSet<Spot>) -> impl Iterator<Item = (TopicId, Vec<i32>)> + use<> {
+    let mut topics = BTreeMap::<_, Vec<i32>>::new();
+    for spot in spots {
+        topics.entry(spot.topic).or_default().push(spot.partition.0);
+    }
+    topics.into_iter()
+}
+
+/// Empty for a topic that is gone.
+pub(super) fn topic_name(image: &Image, id: TopicId) -> Str {
+    image.topic_by_id(id).map(|topic| Str::from(topic.name.clone())).unwrap_or_default()
+}
+
+/// The topics of a subscription, each once and in order.
+pub(super) fn subscribed(names: Vec<Str>) -> Vec<String> {
+    let names: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
+    names.into_iter().collect()
 }
 
 /// A partition that offsets are kept of.
