@@ -2,18 +2,23 @@
 //! partitions of a request are found in the image.
 //! Never: one API calling another.
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use model::controller::security::{Algorithm, Resource};
 use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use node_core::access::{Action, Permit};
 use node_core::base::PartitionRef;
-use node_core::log::Isolation;
+use node_core::base::message::envelope;
+use node_core::log::{Isolation, StoredBatch};
+use tokio::time::Instant;
+use wire::kafka::fetch_writer::ServedBatch;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
 use super::errors::KafkaError;
 
+mod acknowledgements;
 mod acls;
 pub(super) mod add_offsets_to_txn;
 pub(super) mod add_partitions_to_txn;
@@ -154,6 +159,22 @@ fn epoch(sent: i32) -> Option<i32> {
 fn isolation(level: i8) -> Isolation {
     const READ_COMMITTED: i8 = 1;
     if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
+}
+
+/// The end of a fetch's wait. It is capped, so that a dead client's request does not stay for ever.
+fn wait_deadline(max_wait_ms: i32) -> Instant {
+    const WAIT_MAX: Duration = Duration::from_secs(300);
+    Instant::now() + Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
+}
+
+/// A stored batch as a consumer gets it.
+fn served_batch(stored: &StoredBatch) -> Result<ServedBatch, ErrorCode> {
+    let enveloped = envelope::for_kafka(&stored.bytes);
+    let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
+    ServedBatch::new(bytes, stored.base_offset, stored.leader_epoch).map_err(|error| {
+        tracing::error!(%error, offset = stored.base_offset, "a stored batch is not readable");
+        ErrorCode::CorruptMessage
+    })
 }
 
 /// The endpoints of the leaders that a response names (KIP-951). `make` builds the response's own endpoint type.

@@ -109,6 +109,7 @@ pub async fn serve(
     client: Arc<Client>,
     stop: Stop,
 ) {
+    let _until_the_end = shared.share_sessions.of_connection(client.connection);
     let Err(error) = converse(stream, registered, &shared, &client, &stop).await else { return };
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
     tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
@@ -156,16 +157,21 @@ async fn converse(
         biased;
         refusal = revoked => Err(refusal.into()),
         written = &mut write => written.inspect_err(show_refusal),
-        no_more = &mut read => drain(&mut write, no_more.inspect_err(show_refusal)).await,
+        no_more = &mut read => drain(client, &mut write, no_more.inspect_err(show_refusal)).await,
         _ = stopped => {
             drop(read);
-            drain(&mut write, Ok(())).await
+            drain(client, &mut write, Ok(())).await
         }
     }
 }
 
 /// Answers what was read before the requests ended.
-async fn drain(write: impl Future<Output = Result<(), Error>>, ended: Result<(), Error>) -> Result<(), Error> {
+async fn drain(
+    client: &Client,
+    write: impl Future<Output = Result<(), Error>>,
+    ended: Result<(), Error>,
+) -> Result<(), Error> {
+    let _only_once = client.closed.set(());
     match timeout(DRAIN, write).await {
         Ok(written) => ended.and(written),
         Err(_elapsed) => ended,
@@ -332,6 +338,7 @@ async fn write(
             writer.flush().await
         })
         .await?;
+        response.note_sent();
     }
     outcome
 }

@@ -1,6 +1,8 @@
 //! The broker's errors in Kafka's codes: one mapping for every API.
 //! Never: invents a code that a Kafka broker would not give for the same cause.
+use model::controller::security::Kind;
 use model::machine::{AppendError, TransactionRefusal};
+use node_core::access::Forbidden;
 use node_core::base::Error;
 use node_core::log::InvalidBatch;
 use wire::kafka::{BatchError, ErrorCode, Str, batch};
@@ -57,6 +59,15 @@ impl From<InvalidBatch> for KafkaError {
                 Self { records, ..Self::new(ErrorCode::InvalidRecord, message) }
             }
         }
+    }
+}
+
+pub(super) fn forbidden_code(forbidden: &Forbidden) -> ErrorCode {
+    match forbidden.kind() {
+        Kind::Topic => ErrorCode::TopicAuthorizationFailed,
+        Kind::Group => ErrorCode::GroupAuthorizationFailed,
+        Kind::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        _ => ErrorCode::ClusterAuthorizationFailed,
     }
 }
 

@@ -20,11 +20,13 @@ use node_core::listening::{Budget, ClientListener};
 use node_core::log::Log;
 use node_core::metrics::{ListenerLabel, Metrics};
 use node_core::seams::{Listener, Stop, Stream};
+use node_core::shares::Shares;
 use node_core::tasks::Task;
 use tokio::sync::SetOnce;
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
 use sessions::{Bounds, Sessions};
+use share_sessions::ShareSessions;
 
 mod answer;
 mod api;
@@ -34,6 +36,7 @@ mod login;
 mod refusals;
 mod response;
 mod sessions;
+mod share_sessions;
 mod table;
 mod view;
 
@@ -49,6 +52,7 @@ pub struct Rooms {
     pub access: Access,
     pub log: Log,
     pub groups: Groups,
+    pub shares: Shares,
     pub cluster: Cluster,
 }
 
@@ -63,8 +67,8 @@ impl Deref for Rooms {
 /// This protocol's entry of [`node_core::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, budget, listener, stop, .. } = context;
-    let rooms = Rooms { access: rooms.access, log: rooms.log, groups: rooms.groups, cluster: rooms.cluster };
-    Box::pin(serve(rooms, budget, listener, stop))
+    let node_core::rooms::Rooms { access, log, groups, shares, cluster, .. } = rooms;
+    Box::pin(serve(Rooms { access, log, groups, shares, cluster }, budget, listener, stop))
 }
 
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
@@ -85,6 +89,7 @@ struct Shared {
     limits: Limits,
     budget: Budget,
     sessions: Sessions,
+    share_sessions: ShareSessions,
 }
 
 impl Shared {
@@ -93,7 +98,7 @@ impl Shared {
         let metrics = rooms.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
-        Self { metrics, rooms, limits, budget, sessions }
+        Self { metrics, rooms, limits, budget, sessions, share_sessions: ShareSessions::default() }
     }
 }
 
@@ -111,6 +116,8 @@ struct Client {
     /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
     /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
+    /// Set once no further request is read. Those that were read are still served.
+    closed: SetOnce<()>,
     refusals: parking_lot::Mutex<refusals::Refusals>,
     /// Who is being served; `None` until the client has logged in, or a request has passed without a login.
     served: parking_lot::Mutex<Option<Arc<Caller>>>,
@@ -129,6 +136,7 @@ impl Client {
             peer,
             topics: rooms.cluster.token_bucket(),
             answered: stream.reset_until(),
+            closed: SetOnce::new(),
             refusals: Default::default(),
             served: Default::default(),
             assigned_under: Default::default(),
@@ -156,12 +164,10 @@ impl Call {
 
     /// The code alone names nothing that the client may not know.
     fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, ErrorCode> {
-        self.rooms().access.authorize(&self.caller, action, guarded).map_err(|forbidden| match forbidden.kind() {
-            Kind::Topic => ErrorCode::TopicAuthorizationFailed,
-            Kind::Group => ErrorCode::GroupAuthorizationFailed,
-            Kind::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-            _ => ErrorCode::ClusterAuthorizationFailed,
-        })
+        self.rooms()
+            .access
+            .authorize(&self.caller, action, guarded)
+            .map_err(|forbidden| errors::forbidden_code(&forbidden))
     }
 
     /// Records in the audit log that this request changes these things, in one line of bounded length.

@@ -5,13 +5,16 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 use node_core::listening::MemoryPermit;
+use node_core::shares::ShareHandover;
 
 /// One response frame in parts, or several that go out together.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Response {
     parts: VecDeque<Bytes>,
     remaining: usize,
     held: Vec<MemoryPermit>,
+    /// A share group's records go back uncounted, unless the response is written.
+    handovers: Vec<ShareHandover>,
 }
 
 impl Response {
@@ -19,7 +22,17 @@ impl Response {
     pub fn new(parts: Vec<Bytes>, held: Option<MemoryPermit>) -> Self {
         let parts: VecDeque<Bytes> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         let remaining = parts.iter().map(Bytes::len).sum();
-        Self { parts, remaining, held: held.into_iter().collect() }
+        Self { parts, remaining, held: held.into_iter().collect(), handovers: Vec::new() }
+    }
+
+    /// A response with records that a share group's member has acquired.
+    pub fn of_share(parts: Vec<Bytes>, held: MemoryPermit, handover: ShareHandover) -> Self {
+        Self { handovers: vec![handover], ..Self::new(parts, Some(held)) }
+    }
+
+    /// Call it once the socket has taken all bytes.
+    pub fn note_sent(&self) {
+        self.handovers.iter().for_each(ShareHandover::note_sent);
     }
 
     /// Puts another response behind this one.
@@ -27,6 +40,7 @@ impl Response {
         self.parts.append(&mut other.parts);
         self.remaining += other.remaining;
         self.held.append(&mut other.held);
+        self.handovers.append(&mut other.handovers);
     }
 }
 

@@ -10,7 +10,9 @@ use crate::kafka::login::secure;
 use crate::kafka::transactions::clients::{GROUP, ask, error};
 use crate::support::client::Client;
 use crate::support::node::{start_with_doors, until};
-use clients::{ACCEPT, EARLIEST, Member, NAME, OK, Queue, alter_offset, delete_offsets, delivered, describe, heartbeat};
+use clients::{
+    ACCEPT, EARLIEST, Member, NAME, OK, Queue, alter_offset, delete_offsets, delivered, describe, heartbeat,
+};
 
 mod acknowledgements;
 mod clients;
@@ -98,13 +100,16 @@ async fn a_group_is_listed_by_its_type_and_deleted_with_its_offsets() {
     queue.leave("ann").await;
     assert_eq!(listed(&mut queue.admin, "share").await, ["share Empty"]);
     assert_eq!(delete_group(&mut queue.admin).await, OK);
-    until("the group's end", || async { listed(&mut queue.node.client().await, "share").await.is_empty().then_some(()) }).await;
+    until("the group's end", || async {
+        listed(&mut queue.node.client().await, "share").await.is_empty().then_some(())
+    })
+    .await;
     assert_eq!(queue.join("ann").await.take().await, delivered(0..2, 1), "a new group of that name starts anew");
 }
 
 #[tokio::test]
 async fn a_name_belongs_to_one_kind_of_group() {
-    let mut consumer = ConsumerGroupHeartbeatRequest {
+    let consumer = ConsumerGroupHeartbeatRequest {
         group_id: GROUP,
         member_id: Str::from_static("bob"),
         rebalance_timeout_ms: 1_000,
@@ -118,8 +123,10 @@ async fn a_name_belongs_to_one_kind_of_group() {
 
     queue.leave("ann").await;
     assert_eq!(delete_group(&mut queue.admin).await, OK);
-    consumer.member_id = Str::from_static("eve");
-    until("the free name", || async { (queue.node.client().await.call(1, &consumer).await.error_code == 0).then_some(()) }).await;
+    until("the free name", || async {
+        (queue.node.client().await.call(1, &consumer).await.error_code == 0).then_some(())
+    })
+    .await;
     assert_eq!(error(heartbeat(&mut queue.admin, "ann", 0).await.error_code), ErrorCode::GroupIdNotFound);
     assert_eq!(error(describe(&mut queue.admin).await.error_code), ErrorCode::GroupIdNotFound);
 }

@@ -1,12 +1,11 @@
-//! DeleteGroups (42): groups without members, and their offsets with them (KIP-229).
+//! DeleteGroups (42): groups of any type without members, and their offsets with them (KIP-229).
 use futures::future::join_all;
-use model::coordinator::{Command, Reply};
-use node_core::access::Run;
+use node_core::access::{Delete, GroupName};
 use wire::kafka::messages::delete_groups::DeletableGroupResult;
 use wire::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{code, refusal};
+use super::groups::code;
 use crate::Call;
 
 pub(crate) async fn answer(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
@@ -21,10 +20,6 @@ async fn result(call: &Call, group_id: Str) -> DeletableGroupResult {
 }
 
 async fn delete(call: &Call, group: &Str) -> Result<(), ErrorCode> {
-    let command = call.authorize(Run, Command::DeleteGroup(group.to_string()))?;
-    match call.rooms().groups.group_command(group.as_str(), command).await {
-        Ok(Reply::Done(deleted)) => deleted.map_err(refusal),
-        Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(denied) => Err(code(&denied)),
-    }
+    let group = call.authorize(Delete, GroupName(group.as_str()))?;
+    call.rooms().shares.delete_group(group).await.map_err(|denied| code(&denied))
 }

@@ -2,25 +2,23 @@
 //! The fetch session (`kafka::sessions`) decides which partitions are read and which the response lists.
 //! Invariant: record bytes are counted in the node's budget, and reach the socket uncopied unless in an envelope.
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
 use model::record::BatchKind;
 use node_core::access::{Permit, Read};
-use node_core::base::message::envelope;
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
 use node_core::listening::MemoryPermit;
 use node_core::log::{Isolation, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
 use tokio::time::{Instant, timeout_at};
 use wire::compression::Compression;
-use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, ServedBatch, encode_fetch_response};
+use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, encode_fetch_response};
 use wire::kafka::messages::fetch::NodeEndpoint;
 use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
-use super::{endpoints, epoch, isolation, node, partition, topic};
+use super::{endpoints, epoch, isolation, node, partition, served_batch, topic, wait_deadline};
 use crate::Call;
 use crate::answer::Error;
 use crate::errors::Verb;
@@ -31,8 +29,6 @@ use crate::sessions::{Key, Wanted};
 const TOPIC_IDS_FROM: i16 = 13;
 /// zstd may be sent from this version on (KIP-110).
 const ZSTD_FROM: i16 = 10;
-/// Longest wait that a client may ask for, so that a dead client's request does not stay for ever.
-const WAIT_MAX: Duration = Duration::from_secs(300);
 /// The leader epoch when none is reported.
 const NO_EPOCH: i32 = -1;
 
@@ -91,8 +87,7 @@ struct Round {
 
 /// Reads until there is enough to answer or the client's time is over.
 async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round, MemoryPermit) {
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let deadline = Instant::now() + wait;
+    let deadline = wait_deadline(request.max_wait_ms);
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
     let access = &call.rooms().access;
@@ -217,16 +212,8 @@ fn served(version: i16, index: i32, read: &ReadResult) -> FetchedPartition {
     partition.log_start_offset = read.log_start;
     partition.aborted_transactions = read.batches.last().and_then(aborted_entry).map(|entry| vec![entry]);
     for stored in &read.batches {
-        let enveloped = envelope::for_kafka(&stored.bytes);
-        let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
-        let batch = match ServedBatch::new(bytes, stored.base_offset, stored.leader_epoch) {
-            _ if version < ZSTD_FROM && is_zstd(&stored.bytes) => Err(ErrorCode::UnsupportedCompressionType),
-            Ok(batch) => Ok(batch),
-            Err(error) => {
-                tracing::error!(%error, offset = stored.base_offset, "a stored batch is not readable");
-                Err(ErrorCode::CorruptMessage)
-            }
-        };
+        let is_too_new = version < ZSTD_FROM && is_zstd(&stored.bytes);
+        let batch = if is_too_new { Err(ErrorCode::UnsupportedCompressionType) } else { served_batch(stored) };
         match batch {
             Ok(batch) => partition.batches.push(batch),
             // Clients drop records that come with an error, so the readable batches go out first.

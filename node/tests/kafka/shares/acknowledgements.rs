@@ -4,7 +4,9 @@ use wire::kafka::Str;
 use wire::kafka::batch::read_batches;
 use wire::kafka::messages::ShareFetchRequest;
 
-use super::clients::{ACCEPT, EARLIEST, GAP, Member, OK, Queue, REJECT, RELEASE, RENEW, SHORT_LOCK, acquired, delivered, partitions};
+use super::clients::{
+    ACCEPT, EARLIEST, GAP, Member, OK, Queue, REJECT, RELEASE, RENEW, SHORT_LOCK, acquired, delivered, partitions,
+};
 use crate::kafka::fetch::{fetch, only};
 use crate::kafka::transactions::clients::error;
 use crate::support::node::{set_config, until};
@@ -73,7 +75,9 @@ async fn an_acknowledgement_of_a_record_that_the_member_does_not_hold_changes_no
 #[tokio::test]
 async fn malformed_acknowledgements_are_refused_whole() {
     let (_queue, mut ann) = holding(&[]).await;
-    for (offsets, types) in [(1..1, &[ACCEPT][..]), (1..4, &[]), (1..4, &[ACCEPT, ACCEPT]), (1..4, &[5]), (1..4, &[-1]), (0..4, &[ACCEPT])] {
+    for (offsets, types) in
+        [(1..1, &[ACCEPT][..]), (1..4, &[]), (1..4, &[ACCEPT, ACCEPT]), (1..4, &[5]), (1..4, &[-1]), (0..4, &[ACCEPT])]
+    {
         let request = ann.acknowledgement(&[(0..1, &[ACCEPT]), (offsets, types)]);
         assert_eq!(ann.send_acknowledgement(&request).await, InvalidRequest, "{request:?}");
     }

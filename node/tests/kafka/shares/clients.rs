@@ -3,15 +3,20 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::kafka::messages::alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic};
+use wire::kafka::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use wire::kafka::messages::delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic;
-use wire::kafka::messages::describe_share_group_offsets::{DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsResponseGroup};
+use wire::kafka::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsResponseGroup,
+};
 use wire::kafka::messages::share_acknowledge::{self, AcknowledgePartition, AcknowledgeTopic};
 use wire::kafka::messages::share_fetch::{self, FetchPartition, FetchTopic, PartitionData};
 use wire::kafka::messages::share_group_describe::DescribedGroup;
 use wire::kafka::messages::{
-    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest, ShareFetchResponse, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
@@ -107,7 +112,8 @@ pub async fn offsets(client: &mut Client, version: i16) -> DescribeShareGroupOff
 
 /// The error of the group, or else of the partition.
 pub async fn alter_offset(client: &mut Client, partition_index: i32, start_offset: i64) -> ErrorCode {
-    let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index, start_offset, ..Default::default() }];
+    let partitions =
+        vec![AlterShareGroupOffsetsRequestPartition { partition_index, start_offset, ..Default::default() }];
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: NAME, partitions, ..Default::default() }];
     let request = AlterShareGroupOffsetsRequest { group_id: GROUP, topics, ..Default::default() };
     let response = ask(client, 0, &request, |response| response.error_code).await;
@@ -142,7 +148,8 @@ impl Member {
     /// The next ShareFetch, which does not wait.
     pub fn request(&mut self) -> ShareFetchRequest {
         let named = |index: &i32| FetchPartition { partition_index: *index, ..Default::default() };
-        let topics = if self.epoch == 0 { self.topics(self.partitions.iter().map(named).collect()) } else { Vec::new() };
+        let topics =
+            if self.epoch == 0 { self.topics(self.partitions.iter().map(named).collect()) } else { Vec::new() };
         self.epoch += 1;
         ShareFetchRequest {
             group_id: Some(GROUP),
@@ -205,7 +212,8 @@ impl Member {
             acknowledge_types: of.1.to_vec(),
             ..Default::default()
         };
-        let partition = AcknowledgePartition { acknowledgement_batches: batches.iter().map(batch).collect(), ..Default::default() };
+        let partition =
+            AcknowledgePartition { acknowledgement_batches: batches.iter().map(batch).collect(), ..Default::default() };
         self.epoch += 1;
         ShareAcknowledgeRequest {
             group_id: Some(GROUP),
@@ -220,7 +228,11 @@ impl Member {
     /// The error of the request, or else of the partition.
     pub async fn send_acknowledgement(&mut self, request: &ShareAcknowledgeRequest) -> ErrorCode {
         let response = self.client.call(self.version, request).await;
-        error(if response.error_code == 0 { response.responses[0].partitions[0].error_code } else { response.error_code })
+        error(if response.error_code == 0 {
+            response.responses[0].partitions[0].error_code
+        } else {
+            response.error_code
+        })
     }
 
     pub async fn acknowledge(&mut self, offsets: Range<i64>, types: &[i8]) -> ErrorCode {

@@ -48,7 +48,10 @@ async fn a_follower_names_the_leader_and_a_new_leader_counts_no_delivery() {
     let response = astray.fetch_with(|request| request.max_wait_ms = 60_000).await;
     assert!(began.elapsed() >= Duration::from_millis(20), "a client that asks again at once would spin");
     let partition = partitions(&response)[0];
-    assert_eq!((error(partition.error_code), partition.current_leader.leader_id), (NotLeaderOrFollower, nodes[place].id));
+    assert_eq!(
+        (error(partition.error_code), partition.current_leader.leader_id),
+        (NotLeaderOrFollower, nodes[place].id)
+    );
     assert_eq!(response.node_endpoints[0].port, i32::from(nodes[place].kafka.port()));
     assert_eq!(astray.acknowledge(1..2, &[ACCEPT]).await, NotLeaderOrFollower);
 

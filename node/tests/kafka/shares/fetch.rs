@@ -115,7 +115,8 @@ async fn what_does_not_exist_fails_alone() {
     let mut ann = queue.join("ann").await;
     ann.partitions = vec![0, 7];
     let response = ann.fetch_with(|_| {}).await;
-    let seen: BTreeSet<_> = partitions(&response).iter().map(|of| (of.partition_index, of.error_code, of.acquired_records.len())).collect();
+    let seen: BTreeSet<_> =
+        partitions(&response).iter().map(|of| (of.partition_index, of.error_code, of.acquired_records.len())).collect();
     assert_eq!(seen, BTreeSet::from([(0, 0, 1), (7, ErrorCode::UnknownTopicOrPartition.code(), 0)]));
 
     for topic in [Uuid::ONE, Uuid::ZERO] {

@@ -1,6 +1,8 @@
 //! A share group's offsets are described, set and deleted.
 use wire::kafka::messages::DescribeShareGroupOffsetsRequest;
-use wire::kafka::messages::describe_share_group_offsets::{DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic};
+use wire::kafka::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
 use wire::kafka::{ErrorCode, Str};
 
 use super::clients::{ACCEPT, EARLIEST, NAME, OK, Queue, alter_offset, delete_offsets, delivered, offsets};
@@ -18,7 +20,11 @@ async fn the_start_is_the_first_unfinished_record_and_the_lag_counts_all_such() 
     let topic = offsets(&mut queue.admin, 0).await.topics.remove(0);
     assert_eq!((topic.topic_name, topic.topic_id, topic.partitions[0].start_offset), (NAME, queue.topic, 1));
 
-    let asked = |topic_name| DescribeShareGroupOffsetsRequestTopic { topic_name, partitions: vec![0, 1, 9], ..Default::default() };
+    let asked = |topic_name| DescribeShareGroupOffsetsRequestTopic {
+        topic_name,
+        partitions: vec![0, 1, 9],
+        ..Default::default()
+    };
     let topics = Some(vec![asked(NAME), asked(Str::from_static("missing"))]);
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: GROUP, topics, ..Default::default() }];
     let response = queue.admin.call(1, &DescribeShareGroupOffsetsRequest { groups, ..Default::default() }).await;

@@ -1,10 +1,16 @@
 //! Share sessions: their epochs, partitions and bound, and what their end does to the records that they hold.
-use wire::kafka::ErrorCode::{InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached, ShareSessionNotFound};
+use model::PartitionIndex;
+use node::access::Permit;
+use node::cursors::StreamHandle;
+use wire::kafka::ErrorCode::{
+    InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached, ShareSessionNotFound,
+};
 use wire::kafka::messages::ShareFetchRequest;
 use wire::kafka::messages::share_fetch::ForgottenTopic;
 
 use super::clients::{ACCEPT, EARLIEST, Member, OK, Queue, acquired, delivered, describe};
-use crate::kafka::transactions::clients::error;
+use crate::kafka::fetch::TOPIC;
+use crate::kafka::transactions::clients::{GROUP, error};
 use crate::support::node::until;
 
 #[tokio::test]
@@ -47,7 +53,8 @@ async fn a_forgotten_partition_is_acknowledged_but_not_fetched() {
 
     queue.write(0, 1).await;
     queue.write(1, 3).await;
-    let forgotten_topics_data = vec![ForgottenTopic { topic_id: queue.topic, partitions: vec![0], ..Default::default() }];
+    let forgotten_topics_data =
+        vec![ForgottenTopic { topic_id: queue.topic, partitions: vec![0], ..Default::default() }];
     let request = ShareFetchRequest { forgotten_topics_data, ..ann.request_with(0..1, ACCEPT) };
     assert_eq!(acquired(&ann.send(&request).await), delivered(0..3, 1));
     assert!(ann.poll().await.is_empty());
@@ -83,7 +90,7 @@ async fn a_closed_connection_acknowledges_but_takes_nothing() {
     let mut ann = queue.join("ann").await;
     assert_eq!(ann.take().await, [(0, 1)]);
 
-    // Only the end of the connection lets the last fetch begin, and it begins before the acknowledgement is seen.
+    // The last fetch begins only once the end of the connection has ended the first.
     let waiting = ShareFetchRequest { max_wait_ms: 60_000, ..ann.request() };
     ann.client.send(2, &waiting).await;
     let last = ShareFetchRequest { max_wait_ms: 60_000, ..ann.request_with(0..1, ACCEPT) };
@@ -147,5 +154,9 @@ async fn members_with_random_ids_leave_nothing_behind() {
 
     assert!(describe(&mut queue.admin).await.members.is_empty());
     queue.reaches(MEMBERS, 0).await;
-    CONSUMERS
+    let rooms = queue.node.rooms();
+    let image = rooms.log.image();
+    let stream = StreamHandle::of_partition(&image, image.topic(TOPIC).unwrap(), PartitionIndex(0)).unwrap();
+    let cursor = Permit::node(stream.cursor(GROUP.as_str()));
+    assert!(rooms.queues.cursors().consumers_of(&cursor).await.unwrap().is_empty());
 }
