@@ -105,21 +105,12 @@ impl Groups {
         Ok(self.ask_share_group(group, None).await?.ok())
     }
 
-    /// Whether the group that was created with `index` exists, and is not being deleted.
-    pub(crate) async fn share_group_lives(&self, group: &str, index: u64) -> Result<bool, ShareGroupError> {
-        let summary = self.share_group(group).await?;
-        Ok(summary.is_some_and(|summary| summary.state.index == index && !summary.state.is_deleting))
-    }
-
     /// Changes a share group from any node, and returns the group after that. The caller has checked the rights.
     pub(crate) async fn change_share_group(
         &self,
         group: &str,
         change: ShareChange,
     ) -> Result<ShareSummary, ShareGroupError> {
-        if group.len() > GROUP_ID_BYTES_MAX {
-            return Err(CoordinatorError::LongGroupId.into());
-        }
         Ok(self.ask_share_group(group, Some(change)).await?.map_err(CoordinatorError::Refused)?)
     }
 
@@ -128,6 +119,11 @@ impl Groups {
         group: &str,
         change: Option<ShareChange>,
     ) -> Result<Result<ShareSummary, Code>, ShareGroupError> {
+        // No share group has such an id, and it might not fit the question.
+        if group.len() > GROUP_ID_BYTES_MAX {
+            let creates = change == Some(ShareChange::Create);
+            return if creates { Err(CoordinatorError::LongGroupId.into()) } else { Ok(Err(Code::GroupIdNotFound)) };
+        }
         let coordinator = self.coordinator(group).await?;
         Ok(self.ask(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)
     }
