@@ -2,23 +2,29 @@
 //! partitions of a request are found in the image.
 //! Never: one API calling another.
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use model::controller::security::{Algorithm, Resource};
 use model::controller::{Image, Topic};
 use model::{NodeId, PartitionIndex, TopicId};
 use node_core::access::{Action, Permit};
 use node_core::base::PartitionRef;
-use node_core::log::Isolation;
+use node_core::base::message::envelope;
+use node_core::log::{Isolation, StoredBatch};
+use tokio::time::Instant;
+use wire::kafka::fetch_writer::ServedBatch;
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::Call;
 use super::errors::KafkaError;
 
+mod acknowledgements;
 mod acls;
 pub(super) mod add_offsets_to_txn;
 pub(super) mod add_partitions_to_txn;
 pub(super) mod alter_configs;
 pub(super) mod alter_partition_reassignments;
+pub(super) mod alter_share_group_offsets;
 pub(super) mod alter_user_scram_credentials;
 pub(super) mod api_versions;
 mod configs;
@@ -31,6 +37,7 @@ pub(super) mod create_topics;
 pub(super) mod delete_acls;
 pub(super) mod delete_groups;
 pub(super) mod delete_records;
+pub(super) mod delete_share_group_offsets;
 pub(super) mod delete_topics;
 pub(super) mod describe_acls;
 pub(super) mod describe_client_quotas;
@@ -40,6 +47,7 @@ pub(super) mod describe_groups;
 pub(super) mod describe_log_dirs;
 pub(super) mod describe_producers;
 pub(super) mod describe_quorum;
+pub(super) mod describe_share_group_offsets;
 pub(super) mod describe_topic_partitions;
 pub(super) mod describe_transactions;
 pub(super) mod describe_user_scram_credentials;
@@ -65,6 +73,11 @@ pub(super) mod offset_delete;
 pub(super) mod offset_fetch;
 pub(super) mod offset_for_leader_epoch;
 pub(super) mod produce;
+pub(super) mod share_acknowledge;
+pub(super) mod share_fetch;
+pub(super) mod share_group_describe;
+pub(super) mod share_group_heartbeat;
+mod shares;
 pub(super) mod sync_group;
 mod transactions;
 pub(super) mod txn_offset_commit;
@@ -146,6 +159,22 @@ fn epoch(sent: i32) -> Option<i32> {
 fn isolation(level: i8) -> Isolation {
     const READ_COMMITTED: i8 = 1;
     if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
+}
+
+/// The end of a fetch's wait. It is capped, so that a dead client's request does not stay for ever.
+fn wait_deadline(max_wait_ms: i32) -> Instant {
+    const WAIT_MAX: Duration = Duration::from_secs(300);
+    Instant::now() + Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
+}
+
+/// A stored batch as a consumer gets it.
+fn served_batch(stored: &StoredBatch) -> Result<ServedBatch, ErrorCode> {
+    let enveloped = envelope::for_kafka(&stored.bytes);
+    let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
+    ServedBatch::new(bytes, stored.base_offset, stored.leader_epoch).map_err(|error| {
+        tracing::error!(%error, offset = stored.base_offset, "a stored batch is not readable");
+        ErrorCode::CorruptMessage
+    })
 }
 
 /// The endpoints of the leaders that a response names (KIP-951). `make` builds the response's own endpoint type.
