@@ -70,6 +70,10 @@ pub mod revoked_refused;
 #[cfg(test)]
 pub mod sample;
 pub mod set_once;
+pub mod share_failures;
+pub mod share_holds;
+pub mod share_leaders;
+pub mod shares_drain;
 pub mod sleepers_agree;
 pub mod stored_read;
 pub mod strangers_refused;
@@ -147,6 +151,7 @@ pub const ALL: &[Checker] = &[
     ("S22 NeededStays", stream_needed::check),
     ("S22 OwnersKnow", cursor_owners::check),
     ("S22 UnsentUncounted", nats_unsent::check),
+    ("S22 OnlyFailuresCount", share_failures::check),
     ("S22 ReadersGapless", nats_reader::check),
     ("S22 CreatedTogether", nats_together::check),
     ("S23 KeysInOrder", key_order::check),
@@ -170,6 +175,7 @@ pub const ALL: &[Checker] = &[
     ("L11 NatsFlows", nats_flows::check),
     ("L12 TtlsEnd", ttl_ends::check),
     ("L13 TransactionsEnd", transactions_end::check),
+    ("L14 SharesDrain", shares_drain::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

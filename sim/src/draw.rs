@@ -51,6 +51,8 @@ pub enum Workload {
     Locks,
     /// Kafka's transactions, read through Kafka, a queue and a Redis group.
     Transactions,
+    /// Kafka's share groups.
+    Shares,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -64,11 +66,16 @@ impl Workload {
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
             Self::Restores => 40,
-            Self::Probes | Self::Redis | Self::Library | Self::Nats => 33,
+            Self::Probes | Self::Redis | Self::Library | Self::Nats | Self::Shares => 33,
             Self::Locks => 25,
             // A run with logins has no upgrade, and hardly any damage.
             Self::Logins => 15,
         }
+    }
+
+    /// Whether a seed that draws only such workloads gets `log` too.
+    fn needs_company(self) -> bool {
+        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares)
     }
 
     /// Whether its checkers hold while clocks differ by most of a minute. The delays and ages of other workloads may
@@ -119,7 +126,7 @@ pub fn of(seed: u64) -> Workloads {
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
-    if drawn.iter().all(|workload| matches!(workload, Workload::Backups | Workload::Deposed | Workload::Restores)) {
+    if drawn.iter().all(|workload| workload.needs_company()) {
         drawn.insert(Workload::Log);
     }
     if seed.is_multiple_of(SKEWED_EVERY) {
@@ -147,7 +154,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
-        Workload::Transactions => false,
+        Workload::Transactions | Workload::Shares => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

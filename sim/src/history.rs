@@ -12,6 +12,7 @@ pub mod operation;
 pub mod probes;
 pub mod queues;
 pub mod rights;
+pub mod shares;
 pub mod streams;
 pub mod table;
 pub mod transactions;

@@ -3,10 +3,12 @@
 //! A client that needs an operator, and the response, uses [`RoomCalls`]: nodes have no admin port here.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
 use crate::checker::operations_finish::operations_deadline;
 use crate::fault::Fault;
+use crate::plan::{GRACE, heal_time};
 use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
 use model::{NodeId, PartitionIndex};
@@ -37,6 +39,14 @@ impl RoomCalls {
             .boxed()
         });
         self.0.try_send(call).is_ok() && matches!(timeout(CALL_TIMEOUT, response).await, Ok(Ok(true)))
+    }
+
+    /// Waits for a request that needs the newest storage level. Returns false if the upgrade is never finalized, as
+    /// when a node is lost before it.
+    pub async fn has_level(&self, request: impl Future<Output = ()>) -> bool {
+        let left = (heal_time() + GRACE).saturating_sub(turmoil::sim_elapsed().unwrap_or_default());
+        let is_old = |rooms: Rooms| ready(rooms.image().feature(STORAGE_VERSION) < STORAGE_VERSION.max).boxed();
+        timeout(left, request).await.is_ok() || !self.succeeds(is_old).await
     }
 }
 

@@ -139,7 +139,15 @@ pub const RECEIPTS: &str = "receipts";
 pub const TRANSACTION_TOPICS: [&str; 4] = [BALANCES, SHIPMENTS, ORDERS, RECEIPTS];
 /// The group whose offset the copier commits.
 pub const COPIERS: &str = "copiers";
-/// The coordinator shards of a run with groups or transactions.
+
+/// The topic that share groups read, and the one for their dead letters.
+pub const PHOTOS: Topic = Topic { name: "photos", partitions: 2 };
+pub const SPOILED: Topic = Topic { name: "dlq.photos", partitions: 1 };
+/// The share group that lasts, and the one that is deleted and made again.
+pub const RESIZERS: &str = "resizers";
+pub const VISITORS: &str = "visitors";
+
+/// The coordinator shards of a run with any kind of group, or with transactions.
 pub const SHARDS: u32 = 2;
 
 /// A group of the workload.

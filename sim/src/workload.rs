@@ -17,6 +17,7 @@ pub mod process;
 pub mod produce;
 pub mod queues;
 pub mod read;
+pub mod shares;
 pub mod streams;
 mod subjects;
 pub mod table;
@@ -94,10 +95,15 @@ pub async fn run(
         logins::prepare(&history).await;
     }
     let mut tasks = JoinSet::new();
-    if has(Workload::Transactions) {
+    if has(Workload::Transactions) || has(Workload::Shares) {
         // The shards become the first partitions, at which the nemesis aims.
         groups::prepare(nodes).await;
+    }
+    if has(Workload::Transactions) {
         tasks.spawn_local(transactions::run(seed, calls.clone(), history.clone()));
+    }
+    if has(Workload::Shares) {
+        tasks.spawn_local(shares::run(seed, calls.clone(), history.clone()));
     }
     // First, so that the streams are among the partitions that faults pick.
     if has(Workload::Nats) {
@@ -140,7 +146,7 @@ pub async fn run(
             Workload::Restores => {
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
-            Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions => {}
+            Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
             Workload::Backups | Workload::Deposed | Workload::Grants => {}
         }
     }

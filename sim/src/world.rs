@@ -84,7 +84,8 @@ pub fn run(seed: u64, schedule: &Schedule, fail_fast: bool, history: History) ->
     let (caller, calls) = mpsc::channel(1);
     let workloads = schedule.setup.workloads.clone();
     world.sim.client("clients", workload::run(seed, NODES, workloads, RoomCalls(caller), history.clone()));
-    let administrator = || Administrator::new(seed, schedule.has(Workload::Transactions));
+    let has_transactions = schedule.has(Workload::Transactions) || schedule.has(Workload::Shares);
+    let administrator = || Administrator::new(seed, has_transactions);
     world.go(schedule, fail_fast, calls, schedule.has(Workload::Logins).then(administrator));
     drop(world);
     let mut history = history.take();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::backup_covers::BackupCovers;
 use super::clock_outvoted::ClockOutvoted;
 use super::deposed_refuses::DeposedRefuses;
+use super::share_leaders::ShareLeaders;
 use super::stored_read::StoredIsRead;
 use super::streams_agree::StreamsAgree;
 use crate::cluster::View;
@@ -20,11 +21,16 @@ pub struct EachTick {
     streams: StreamsAgree,
     /// Its questions change the course of a run, so a schedule has to ask for them.
     deposed: Option<DeposedRefuses>,
+    share_leaders: Option<ShareLeaders>,
 }
 
 impl EachTick {
     pub fn new(schedule: &Schedule) -> Self {
-        Self { deposed: schedule.has(Workload::Deposed).then(DeposedRefuses::default), ..Self::default() }
+        Self {
+            deposed: schedule.has(Workload::Deposed).then(DeposedRefuses::default),
+            share_leaders: schedule.has(Workload::Shares).then(ShareLeaders::default),
+            ..Self::default()
+        }
     }
 
     pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
@@ -34,6 +40,9 @@ impl EachTick {
         self.streams.look(at, views, history);
         if let Some(deposed) = &mut self.deposed {
             deposed.look(at, views, history);
+        }
+        if let Some(share_leaders) = &mut self.share_leaders {
+            share_leaders.look(at, views, history);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::history::queues::{Delivery, Queues, Verdict};
 use crate::plan::DEAD_LETTERS;
 
 /// A node's time may run faster than the world's by one part in this many.
-const FASTER_PART: u32 = 5;
+pub const FASTER_PART: u32 = 5;
 
 /// Messages that were too early.
 pub fn check(history: &History) -> Vec<String> {

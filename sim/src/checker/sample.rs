@@ -9,10 +9,11 @@ use crate::history::groups::{Assignment, Fetch, Join, Outcome, Who};
 use crate::history::nats::{ARCHIVE, Arrival, CHORES, CONSUMERS, Notice, STREAMS, Swap};
 use crate::history::operation::Kind;
 use crate::history::queues::{self, Consumer, Delivery, Logged, Publication, Settled, Verdict};
+use crate::history::shares::{self, Job, Leadership, ShareGroups};
 use crate::history::streams::{self, Acknowledgement, Entry};
 use crate::history::transactions::{Reader, Record, RecordId};
 use crate::history::{History, Partition, Place, Serial};
-use crate::plan::LEDGER;
+use crate::plan::{LEDGER, PHOTOS};
 use crate::workload::produce::sending;
 use crate::workload::queues::KINDS;
 
@@ -176,6 +177,74 @@ impl TransactionSample {
             let (topic, value) = (transactions.record(*id).topic, transactions.value(*id));
             transactions.see(at(seconds), reader, topic, None, value.as_bytes());
         }
+    }
+}
+
+pub fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// A place in the first partition of the share groups.
+pub fn photo(offset: i64) -> Place {
+    Place { partition: Partition { topic: PHOTOS.name, index: 0 }, offset }
+}
+
+/// A history of a share group, with times in ms. Two members have a session each at the leader, and all records have
+/// one key.
+pub struct ShareSample {
+    pub history: History,
+}
+
+impl Default for ShareSample {
+    fn default() -> Self {
+        let mut sample = Self { history: History::default() };
+        let groups = sample.groups();
+        groups.is_played = true;
+        groups.leaderships.push(Leadership { partition: 0, node: 1, term: 1, from: at(0), until: at(99) });
+        for member in ["ann", "bob"] {
+            let session = shares::Session { member: member.to_owned(), node: 1, alive: at(99), ..Default::default() };
+            groups.resizers.sessions.push(session);
+        }
+        sample
+    }
+}
+
+impl ShareSample {
+    const VALUE: &str = "key:plain";
+
+    pub fn groups(&mut self) -> &mut ShareGroups {
+        &mut self.history.groups.share_groups
+    }
+
+    pub fn write(&mut self, offset: i64, sent_ms: u64) {
+        self.groups().jobs.insert(photo(offset), Job { value: Self::VALUE.to_owned(), sent: ms(sent_ms) });
+    }
+
+    /// Another node takes over.
+    pub fn elect(&mut self, at_ms: u64) {
+        let leaderships = &mut self.groups().leaderships;
+        leaderships[0].until = ms(at_ms);
+        leaderships.push(Leadership { partition: 0, node: 2, term: 2, from: ms(at_ms), until: at(99) });
+    }
+
+    pub fn deliver(&mut self, session: usize, offset: i64, count: usize, at_ms: u64) {
+        let value = Some(Self::VALUE.to_owned());
+        let delivery =
+            shares::Delivery { session, place: photo(offset), value, count, asked: ms(at_ms - 10), at: ms(at_ms) };
+        self.groups().resizers.deliveries.push(delivery);
+    }
+
+    pub fn acknowledge(
+        &mut self,
+        session: usize,
+        offset: i64,
+        verdict: shares::Verdict,
+        sent_ms: u64,
+        outcome: shares::Outcome,
+    ) {
+        let verdicts = [(photo(offset), verdict)].into();
+        let request = shares::Acknowledgement { session, verdicts, sent: ms(sent_ms), outcome };
+        self.groups().resizers.acknowledgements.push(request);
     }
 }
 

@@ -1,8 +1,9 @@
 //! S27: no reader gets a marker, or a record of a transaction whose producer has not asked for the commit: one that is
 //! open, aborted, abandoned or fenced. A fenced producer gets no confirmation. A restore leaves no transaction open,
-//! since a producer that outlives it could commit a part of one.
+//! since a producer that outlives it could commit a part of one. A share group with `read_committed` is a reader.
 
 use crate::history::History;
+use crate::history::shares::ABORTED;
 use crate::history::transactions::Proof;
 
 pub fn check(history: &History) -> Vec<String> {
@@ -15,13 +16,20 @@ pub fn check(history: &History) -> Vec<String> {
             violations.push(format!("transaction {number} of {} {sign} at {at:?}: {transaction:?}", transaction.id));
         }
     }
+
+    let groups = &history.groups.share_groups;
+    for delivery in groups.resizers.deliveries.iter().filter(|_| groups.reads_committed) {
+        if delivery.value.as_ref().is_some_and(|value| value.ends_with(ABORTED)) {
+            violations.push(format!("{delivery:?}, to a share group that reads only committed records"));
+        }
+    }
     violations
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::sample::{TransactionSample, at};
+    use crate::checker::sample::{ShareSample, TransactionSample, at};
     use crate::history::transactions::Reader;
     use crate::plan::{ORDERS, SHIPMENTS};
 
@@ -33,6 +41,16 @@ mod tests {
             sample.see(Reader::Cursor, &ids, 2);
             assert_eq!(check(&sample.history).len(), violations, "asked at {asked:?}");
         }
+    }
+
+    #[test]
+    fn an_aborted_record_in_a_share_group_is_seen_at_one_isolation_level() {
+        let mut sample = ShareSample::default();
+        sample.deliver(0, 0, 1, 1_000);
+        sample.groups().resizers.deliveries[0].value = Some(ABORTED.to_owned());
+        assert!(check(&sample.history).is_empty());
+        sample.groups().reads_committed = true;
+        assert_eq!(check(&sample.history).len(), 1);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::shares::ShareGroups;
 use super::transactions::Transactions;
 
 /// A group's name and a partition of its topic.
@@ -120,6 +121,8 @@ pub struct Groups {
     pub settled: BTreeMap<&'static str, Duration>,
     /// Transactions have the same coordinators, and a workload of their own.
     pub transactions: Transactions,
+    /// So have share groups.
+    pub share_groups: ShareGroups,
 }
 
 impl Groups {

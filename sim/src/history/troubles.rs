@@ -59,8 +59,16 @@ impl Troubles {
 
     /// Whether anything was wrong with `node` in this time.
     pub fn of(&self, node: u32, from: Duration, until: Duration) -> bool {
-        let meets = |trouble: &Trouble| trouble.meets(from, until);
-        self.all.iter().any(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)) && meets(trouble))
+        self.at_node(node).any(|trouble| trouble.meets(from, until))
+    }
+
+    /// The first time from `at` on at which nothing is wrong with `node`.
+    pub fn calm_from(&self, node: u32, at: Duration) -> Duration {
+        self.at_node(node).fold(at, |calm, trouble| if trouble.from <= calm { calm.max(trouble.end()) } else { calm })
+    }
+
+    fn at_node(&self, node: u32) -> impl Iterator<Item = &Trouble> {
+        self.all.iter().filter(move |trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node)))
     }
 
     /// Like [`Self::of`], without the silences that are too short to cost the node's consumers anything. Faults that
@@ -69,11 +77,11 @@ impl Troubles {
     pub fn may_lose_consumers(&self, node: u32, from: Duration, until: Duration) -> bool {
         let mut begin = Duration::ZERO;
         let mut end = Duration::ZERO;
-        for trouble in self.all.iter().filter(|trouble| trouble.nodes.is_some_and(|nodes| nodes.contains(&node))) {
+        for trouble in self.at_node(node) {
             if trouble.from > end {
                 begin = trouble.from;
             }
-            end = end.max(trouble.until.map_or(Duration::MAX, |over| over + AFTERMATH));
+            end = end.max(trouble.end());
             let is_beside = |other: &Trouble| other.nodes.is_some() && !other.only_silences && other.meets(begin, end);
             let is_grave = end - begin >= SILENCE || self.all.iter().any(is_beside);
             if is_grave && begin <= until && end >= from {
@@ -112,7 +120,12 @@ impl Troubles {
 
 impl Trouble {
     fn meets(&self, from: Duration, until: Duration) -> bool {
-        self.from <= until && self.until.is_none_or(|over| over + AFTERMATH >= from)
+        self.from <= until && self.end() >= from
+    }
+
+    /// With its aftermath.
+    fn end(&self) -> Duration {
+        self.until.map_or(Duration::MAX, |over| over + AFTERMATH)
     }
 }
 
@@ -145,6 +158,7 @@ mod tests {
         troubles.note(at(8), &Fault::Start { node: 2 });
         assert!(troubles.of(2, at(10), at(10)) && !troubles.of(2, at(12), at(20)));
         troubles.note(at(20), &Fault::Reset { one: 1, other: 3 });
+        assert_eq!([4, 6, 12].map(|second| troubles.calm_from(2, at(second))), [4, 11, 12].map(at));
         assert!(troubles.of(1, at(22), at(24)) && troubles.of(3, at(0), at(20)) && !troubles.of(3, at(24), at(30)));
     }
 

@@ -31,6 +31,8 @@ const ALTER_CONFIGS_VERSION: i16 = 1;
 const BROKER: i8 = 4;
 /// A resource of IncrementalAlterConfigs that is a topic.
 const TOPIC: i8 = 2;
+/// A resource of IncrementalAlterConfigs that is a group.
+const GROUP: i8 = 32;
 /// In one turn of this many, an admin works on a private topic.
 const OWN_EVERY: u32 = 6;
 /// Most partitions of a topic.
@@ -48,6 +50,12 @@ pub async fn configure_cluster(nodes: u32, configs: &[(&str, String)]) {
 pub async fn configure_topic(nodes: u32, topic: &str, configs: &[(&str, String)]) {
     let topic = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(topic.to_owned().into());
     configure(nodes, topic, configs).await;
+}
+
+/// Sets keys of a group, until that succeeds.
+pub async fn configure_group(nodes: u32, group: &str, configs: &[(&str, String)]) {
+    let group = AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(group.to_owned().into());
+    configure(nodes, group, configs).await;
 }
 
 async fn configure(nodes: u32, resource: AlterConfigsResource, configs: &[(&str, String)]) {

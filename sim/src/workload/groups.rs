@@ -3,7 +3,7 @@
 //! beyond their session and then commit. At the end one member of each group crashes for good.
 
 mod classic;
-mod coordinator;
+pub mod coordinator;
 mod jobs;
 mod modern;
 mod slot;

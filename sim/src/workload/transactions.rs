@@ -4,15 +4,12 @@
 
 mod consumer;
 mod producer;
-mod session;
+pub mod session;
 mod workers;
 
-use std::future::ready;
 use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
-use model::controller::STORAGE_VERSION;
-use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -49,17 +46,13 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
         admin::create(NODES, topic, 1, &configs).await;
     }
 
-    if Box::pin(has_level(&calls, &history)).await {
+    let mut first = Session::new("first".to_owned(), Protocol::V1, history.clone());
+    let has_level = calls.has_level(Box::pin(first.init())).await;
+    drop(first);
+    if has_level {
         let left = (heal_time() + GOAL_TIMEOUT).saturating_sub(now());
         let _judged_by_the_checkers = timeout(left, Box::pin(play(seed, history))).await;
     }
-}
-
-/// Returns false if the upgrade is never finalized, as when a node is lost before it.
-async fn has_level(calls: &RoomCalls, history: &SharedHistory) -> bool {
-    let mut first = Session::new("first".to_owned(), Protocol::V1, history.clone());
-    let is_old = |rooms: Rooms| ready(rooms.image().feature(STORAGE_VERSION) < STORAGE_VERSION.max).boxed();
-    timeout((heal_time() + GRACE).saturating_sub(now()), first.init()).await.is_ok() || !calls.succeeds(is_old).await
 }
 
 async fn play(seed: u64, history: SharedHistory) {

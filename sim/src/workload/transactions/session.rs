@@ -6,6 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use model::transaction::{Outcome, ProducerEpoch};
 use tokio::time::sleep;
 use wire::compression::Compression;
@@ -71,6 +72,21 @@ enum Target {
 pub struct Refusal {
     /// Whether an earlier copy of the request may have taken effect.
     pub is_of_retry: bool,
+}
+
+/// What a producer puts into a record.
+pub struct Content {
+    pub key: Option<String>,
+    pub value: String,
+}
+
+impl Content {
+    pub fn encode(mut builder: BatchBuilder, contents: &[Self]) -> Bytes {
+        for content in contents {
+            builder.push(1, content.key.as_deref().map(str::as_bytes), Some(content.value.as_bytes()));
+        }
+        builder.build().expect("the batch has a record")
+    }
 }
 
 /// A request that the network holds up, with the connection that its producer has given up.
@@ -147,21 +163,27 @@ impl Session {
 
     pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Refusal> {
         let topic = self.add_partition(batch).await?;
-        let request = self.produce_request(topic, batch);
-        let version = self.protocol.produce_version();
-        let response = self.ask(Target::Leader(topic), version, &request, |of| produce::outcome(of).0).await?;
-
-        let (_, base_offset) = produce::outcome(&response);
+        let contents = self.contents(batch);
+        let base_offset = self.send(topic, &contents).await?;
         for (id, offset) in batch.iter().zip(base_offset..) {
             self.history.borrow_mut().groups.transactions.place(*id, offset);
         }
         Ok(())
     }
 
+    /// Writes to the topic's first partition, which the first protocol must have added. Returns the first offset.
+    pub async fn send(&mut self, topic: &'static str, contents: &[Content]) -> Result<i64, Refusal> {
+        let request = self.produce_request(topic, contents);
+        let version = self.protocol.produce_version();
+        let response = self.ask(Target::Leader(topic), version, &request, |of| produce::outcome(of).0).await?;
+        Ok(produce::outcome(&response).1)
+    }
+
     /// As [`Self::write`], but the batch has yet to arrive. `None` if no leader is known.
     pub async fn hold_batch(&mut self, batch: &[RecordId]) -> Result<Option<Held<ProduceRequest>>, Refusal> {
         let topic = self.add_partition(batch).await?;
-        let request = self.produce_request(topic, batch);
+        let contents = self.contents(batch);
+        let request = self.produce_request(topic, &contents);
         let version = self.protocol.produce_version();
         let node = self.find(Target::Leader(topic)).await.ok();
         Ok(node.map(|node| Held { client: new_client(), node, version, request }))
@@ -187,19 +209,19 @@ impl Session {
         Ok(topic)
     }
 
-    fn produce_request(&mut self, topic: &'static str, batch: &[RecordId]) -> ProduceRequest {
-        let ProducerEpoch { id, epoch } = self.producer;
-        let sequence = self.sequences.entry(topic).or_default();
-        let mut builder = BatchBuilder::new(Compression::None).producer(id, epoch, *sequence).transactional();
-        *sequence += batch.len() as i32;
-
+    fn contents(&self, batch: &[RecordId]) -> Vec<Content> {
         let history = self.history.borrow();
         let transactions = &history.groups.transactions;
-        for record in batch {
-            let key = transactions.key(*record);
-            builder.push(1, key.as_deref().map(str::as_bytes), Some(transactions.value(*record).as_bytes()));
-        }
-        let request = produce::request(Partition { topic, index: 0 }, builder.build().expect("the batch has a record"));
+        batch.iter().map(|id| Content { key: transactions.key(*id), value: transactions.value(*id) }).collect()
+    }
+
+    fn produce_request(&mut self, topic: &'static str, contents: &[Content]) -> ProduceRequest {
+        let ProducerEpoch { id, epoch } = self.producer;
+        let sequence = self.sequences.entry(topic).or_default();
+        let builder = BatchBuilder::new(Compression::None).producer(id, epoch, *sequence).transactional();
+        *sequence += contents.len() as i32;
+
+        let request = produce::request(Partition { topic, index: 0 }, Content::encode(builder, contents));
         ProduceRequest { transactional_id: Some(self.id.clone()), ..request }
     }
 

@@ -1,0 +1,60 @@
+//! Notes which nodes lead the partitions of the share groups, for the checkers that must tell a recall from a failure.
+//! Also notes a cursor that a fault has left without its group's configs. Only reads the nodes.
+
+use std::mem;
+use std::time::Duration;
+
+use model::GroupId;
+
+use crate::cluster::View;
+use crate::history::History;
+use crate::history::shares::Leadership;
+use crate::plan::{PHOTOS, RESIZERS};
+
+#[derive(Default)]
+pub struct ShareLeaders {
+    /// By partition.
+    logs: Vec<GroupId>,
+    last_look: Duration,
+}
+
+impl ShareLeaders {
+    pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
+        let last_look = mem::replace(&mut self.last_look, at);
+        let groups = &mut history.groups.share_groups;
+        for view in views {
+            let Some(rooms) = &view.rooms else { continue };
+            if self.logs.is_empty()
+                && let Some(topic) = rooms.image().topic(PHOTOS.name)
+            {
+                self.logs = topic.partitions.iter().map(|partition| partition.group).collect();
+            }
+
+            for raft in rooms.cluster.rafts() {
+                let Some(index) = self.logs.iter().position(|group| *group == raft.id()) else { continue };
+                if !raft.knows_end() {
+                    continue;
+                }
+                groups.has_stale_rules |= has_stale_rules(&raft) && !history.queues.troubles.none(at, at);
+
+                let term = raft.mark().term;
+                let new = Leadership { partition: index as i32, node: view.node, term, from: at, until: at };
+                let is_same = |old: &&mut Leadership| {
+                    (old.partition, old.node, old.term, old.until) == (new.partition, new.node, new.term, last_look)
+                };
+                match groups.leaderships.iter_mut().rfind(is_same) {
+                    Some(old) => old.until = at,
+                    None => groups.leaderships.push(new),
+                }
+            }
+        }
+    }
+}
+
+/// One request sets all configs of the group, so one rule stands for all.
+fn has_stale_rules(raft: &raft::Group) -> bool {
+    let lacks_topic = raft.partition(|machine| {
+        machine.stream().cursor(RESIZERS).is_some_and(|(_, cursor)| cursor.rules().dead_letter_topic.is_none())
+    });
+    lacks_topic == Some(true)
+}
