@@ -4,13 +4,14 @@
 use model::planted::Bug;
 
 use super::kept::KeptRun;
-use crate::draw::{Workload, Workloads};
+use crate::draw::Workload::{self, *};
+use crate::draw::Workloads;
 use crate::nemesis;
 use crate::nemesis::focus::{self, Lane};
 use crate::plan::NODES;
 use crate::schedule::Schedule;
 use crate::workload::transactions::{self, Ending};
-use crate::workload::{queues, streams};
+use crate::workload::{queues, shares, streams};
 
 /// How long the faults of the first attempts last, and those of all later ones.
 const SHORT_MS: [u64; 2] = [5_000, 10_000];
@@ -72,7 +73,7 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     KeptRun { bug, seed, schedule }
 }
 
-/// Whether `seed` picks the kind of queue, stream or transaction that the bug needs.
+/// Whether `seed` picks the kind of queue, stream, transaction or share group that the bug needs.
 fn can_show(bug: Bug, seed: u64) -> bool {
     let mut kinds = queues::kinds_of(seed).into_iter();
     match bug {
@@ -87,13 +88,19 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::AbortedWinsKey | Bug::PendingOffsetsCount => transactions::favourite_of(seed) == Ending::Abort,
         Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
         Bug::OpenRecordMissing | Bug::LateEndRuns => transactions::favourite_of(seed) == Ending::Commit,
+        Bug::AnybodyAcknowledges | Bug::DismissAccepts | Bug::RecallCounts => !shares::is_ordered(seed),
         _ => true,
     }
 }
 
 fn recipe(bug: Bug) -> Recipe {
-    use {Bug::*, Workload::*};
-    match bug {
+    let areas = [of_logs, of_cluster, of_coordinators, of_queues, of_streams];
+    areas.into_iter().find_map(|area| area(bug)).unwrap_or_else(|| panic!("{bug:?} has no recipe"))
+}
+
+fn of_logs(bug: Bug) -> Option<Recipe> {
+    use Bug::*;
+    let recipe = match bug {
         AcknowledgeBeforeSync | VoteNotSynced | PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
         SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
@@ -110,6 +117,14 @@ fn recipe(bug: Bug) -> Recipe {
         RefusalOvertaken => Recipe::new(&[Log], &[SILENCES, SLOW_DISKS]),
         WipedDiskVotes => Recipe::new(&[Table], &[LOST_DISK]),
         EndBeforeOwnTerm => Recipe::new(&[Log], &[TRANSFERS, DEPOSALS]),
+        _ => return None,
+    };
+    Some(recipe)
+}
+
+fn of_cluster(bug: Bug) -> Option<Recipe> {
+    use Bug::*;
+    let recipe = match bug {
         GroupReused => Recipe::new(&[Admins], &[]),
         ImageNotAwaited => Recipe::new(&[Admins], &[LAGS]),
         CreationForgotten => Recipe::new(&[Admins], &[RESETS, RESETS, SLOW_DISKS, SLOW_DISKS]),
@@ -123,8 +138,33 @@ fn recipe(bug: Bug) -> Recipe {
         OvertakenAwaited => Recipe::new(&[Table, Admins], &[OPERATIONS]),
         FinalizedUnasked => Recipe::new(&[Table], &[UPGRADE]),
         ReadyByMemory => Recipe::new(&[Table], &[ISOLATION]),
+        ProofUnchecked | AllowedOnceIsAllowed | RemovedDenyStays => Recipe::new(&[Logins], &[]),
+        GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
+        StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
+        ForkUnnoticed => Recipe::new(&[], &[]),
+        _ => return None,
+    };
+    Some(recipe)
+}
+
+fn of_coordinators(bug: Bug) -> Option<Recipe> {
+    use Bug::*;
+    let recipe = match bug {
         ZombieCommit | DoubleOwner | OwnerNotAwaited | LostRebalance | InstanceNotFenced => Recipe::new(&[Groups], &[]),
         CommitUncommitted => Recipe::new(&[Groups], &[DEPOSALS]),
+        OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
+        RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
+        LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
+        AnybodyAcknowledges | DismissAccepts => Recipe::new(&[Shares], &[]),
+        RecallCounts => Recipe::new(&[Shares], &[TRANSFERS, NEW_LEADERS]),
+        _ => return None,
+    };
+    Some(recipe)
+}
+
+fn of_queues(bug: Bug) -> Option<Recipe> {
+    use Bug::*;
+    let recipe = match bug {
         UnackedOrphaned | PriorityInverted | ExpiryEarly | CopiesForgotten => Recipe::new(&[Queues], &[]),
         LimitUnasked | LossUncounted => Recipe::new(&[Queues], &[]),
         DeadLetterOnce | DeadLetterAgain | ConfirmBeforeQuorum => Recipe::new(&[Queues], &[NEW_LEADERS, DEPOSALS]),
@@ -138,9 +178,16 @@ fn recipe(bug: Bug) -> Recipe {
         PlacesForgotten => Recipe::new(&[Probes], &[TRANSFERS]),
         CutLinkIgnored => Recipe::new(&[Probes], &[LASTING_CUT]),
         StaleRouteTrusted => Recipe::new(&[Probes], &[ISOLATION, LOST_CLIENTS]),
-        ProofUnchecked | AllowedOnceIsAllowed | RemovedDenyStays => Recipe::new(&[Logins], &[]),
-        GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
-        StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
+        AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
+        HandlersOutliveLink => Recipe::new(&[Library], &[LOST_CLIENTS, RESTARTS]),
+        _ => return None,
+    };
+    Some(recipe)
+}
+
+fn of_streams(bug: Bug) -> Option<Recipe> {
+    use Bug::*;
+    let recipe = match bug {
         BornIgnored | EveryCursorPins | CheckpointForgetsOwners => Recipe::new(&[Redis], &[]),
         TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),
         AcceptedBeforeCommit | KeyFreedEarly => Recipe::new(&[Redis], &[NEW_LEADERS, DEPOSALS]),
@@ -151,16 +198,12 @@ fn recipe(bug: Bug) -> Recipe {
         ExpectationIgnored | SkipRemoves | StretchCutShort | ForwardedForEachMatch => Recipe::new(&[Nats], &[]),
         ReaderRunsAhead => Recipe::new(&[Nats], &[LAGS, LAGS, LOST_ANSWERS, RESETS]),
         UnsentCounted => Recipe::new(&[Nats], &[SLOW_DISKS]),
-        AcknowledgedUnhandled => Recipe::new(&[Library], &[]),
-        HandlersOutliveLink => Recipe::new(&[Library], &[LOST_CLIENTS, RESTARTS]),
         ExpiryTrustsClock => Recipe::new(&[Locks], &[SKEW, TRANSFERS]),
         ExpiryIgnoresGeneration => Recipe::new(&[Locks], &[]),
         ResendJudgedAnew => Recipe::new(&[Locks], &[SLOW_DISKS, LAGS, RESETS, RESETS]),
-        OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
-        RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
-        LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
-        ForkUnnoticed => Recipe::new(&[], &[]),
-    }
+        _ => return None,
+    };
+    Some(recipe)
 }
 
 #[cfg(test)]
@@ -171,7 +214,7 @@ mod tests {
     use crate::plan::HEAL_MS;
 
     #[test]
-    fn every_recipe_keeps_the_law_and_heals_in_time() {
+    fn every_bug_has_a_recipe_that_keeps_the_law_and_heals_in_time() {
         for &bug in Bug::ALL {
             for attempts in 0..20 {
                 let schedule = candidate(bug, attempts).schedule;
