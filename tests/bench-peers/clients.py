@@ -46,6 +46,7 @@ class Cluster:
 
     protocol: str
     urls: list[str]
+    # In the order of the nodes' ids.
     pids: list[int]
     # Flotilla's HTTP address, where `flotilla bench` counts fsyncs.
     admin: str = ""
@@ -161,13 +162,28 @@ def topic(cluster: Cluster, *arguments: str) -> None:
     cluster.run([programs.FLOTILLA, "topic", *arguments, f"--bootstrap={joined(cluster.urls)}"], 0)
 
 
-def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
-    topic(cluster, "create", name, f"--partitions={partitions}", "--replication=3")
+def create_topic(cluster: Cluster, name: str, partitions: int, *options: str) -> None:
+    topic(cluster, "create", name, f"--partitions={partitions}", "--replication=3", *options)
 
 
 def kafka_tool(cluster: Cluster, seconds: int, tool: str, arguments: str) -> list[Line]:
     command = programs.java(programs.kafka_jars(), f"org.apache.kafka.tools.{tool}", KAFKA_LOGGING)
     return cluster.run([*command, "--bootstrap-server", joined(cluster.urls), *arguments.split()], 30 * seconds)
+
+
+def java(cluster: Cluster, arguments: str, seconds: int = 0) -> list[Line]:
+    """The program in java/."""
+    command = programs.java(programs.kafka_jars(), "Main", KAFKA_LOGGING, programs.java_classes())
+    return cluster.run([*command, joined(cluster.urls), *arguments.split()], 2 * seconds)
+
+
+def measured(cluster: Cluster, seconds: int, arguments: str, size: int = MESSAGE_BYTES) -> Report:
+    """A load of the program in java/ that marks its measured time."""
+    lines = java(cluster, f"{arguments} {seconds}", seconds)
+    begin, end = matching(lines, "^(begin|end)$", 2)
+    report = json_report(lines)
+    count = report.pop("count")
+    return report | throughput(report["records_per_s"], begin, end, count, size)
 
 
 def producer_test(cluster: Cluster, seconds: int, partitions: int, options: str = "") -> Report:

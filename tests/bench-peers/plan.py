@@ -7,6 +7,7 @@ from functools import partial
 import clients
 import nats_bench
 import programs
+import shares
 import transactions
 from clients import Cluster, Report
 from nats_bench import SMALL_BYTES
@@ -123,6 +124,19 @@ COMMIT_LOADS = {
     for producers, by in [(1, "1 producer"), (32, "32 producers")]
 }
 
+SHARE_DRAINS = {
+    f"drain, {of}, {source}, {by}": partial(shares.drain, size=size, partitions=partitions, members=members)
+    for size, of in [(100, "100 B"), (1024, "1 KiB")]
+    for partitions, source in [(1, "1 partition"), (6, "6 partitions")]
+    for members, by in [(1, "1 member"), (16, "16 members")]
+}
+SHARE_LATENCY = partial(shares.latency, partitions=6, members=16)
+# The cluster lacks a node after the pause, so that load is the last.
+SHARE_LOADS = SHARE_DRAINS | {
+    "send to receive, 1,000 records/s, 6 partitions, 16 members": SHARE_LATENCY,
+    "leader killed, 1,000 records/s, 1 partition, 1 member": shares.pause,
+}
+
 STREAM_LOADS = {
     "XADD, pipelines of 100": partial(clients.stream, command="xadd", batch=100),
     "XADD, pipelines of 1,000": partial(clients.stream, command="xadd", batch=1000),
@@ -172,6 +186,12 @@ TABLES = {
         left_out=dict.fromkeys(BULK_LOADS, KAFKA_FLUSHING.name),
         extent=lambda seconds: f"ran for {seconds} s, or as a producer wrote "
                                f"{clients.RECORDS_FOR_A_SECOND * seconds:,} records,"),
+    "share": Table(
+        # The flush is the broker's setting, so it also holds for the topic in which Kafka keeps acknowledgements.
+        systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
+        warm_up=[SHARE_LATENCY, SHARE_DRAINS["drain, 100 B, 6 partitions, 16 members"]],
+        loads=SHARE_LOADS,
+        extent="ran for {} s, or until a partition was drained,".format),
     "queues": Table(
         systems=[Flotilla("amqp"), Nats(), Rabbit()],
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],

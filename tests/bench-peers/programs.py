@@ -86,7 +86,7 @@ def perf_test_jars() -> Path:
 
 
 @functools.cache
-def transaction_classes() -> Path:
+def java_classes() -> Path:
     output("javac", "-proc:none", "-cp", f"{kafka_jars()}/*", "-d", BUILT / "java", *(HERE / "java").glob("*.java"))
     return BUILT / "java"
 

@@ -152,7 +152,8 @@ class Kafka:
         ready = site.spawn_until([programs.ROOT / "tests" / "clients" / "peer-kafka", "--nodes", str(NODES),
                                   "--port", str(free_ports(110)), "--heap", "1g", "--gc", "G1", "--data", data,
                                   *settings], "ready ")
-        return Cluster("kafka", ready.split()[1].split(","), [int(file.read_text()) for file in data.glob("*.pid")])
+        pids = [int(file.read_text()) for file in sorted(data.glob("*.pid"))]
+        return Cluster("kafka", ready.split()[1].split(","), pids)
 
 
 class Valkey:

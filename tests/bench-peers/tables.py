@@ -13,7 +13,8 @@ from programs import ROOT
 PAGE = ROOT / "docs" / "performance.md"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
-           ("cpu_us", "CPU µs/record", 2), ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0)]
+           ("cpu_us", "CPU µs/record", 2), ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0),
+           ("pause_ms", "pause ms", 0)]
 
 
 @dataclass
@@ -55,7 +56,9 @@ def ratio(ours: Report, theirs: Report, key: str) -> str:
 
 
 def cell(report: Report) -> str:
-    """Records a second; then the latencies and the CPU time of a record, if the load has them."""
+    """Records a second; then the latencies and the CPU time of a record, if the load has them. Or a pause."""
+    if "pause_ms" in report:
+        return f"pause of {number(report, 'pause_ms', 0)} ms"
     text = number(report, "records_per_s", 0)
     if "p50_ms" in report:
         text += f" ({rounded(report['p50_ms'])}/{rounded(report['p99_ms'])})"

@@ -6,27 +6,12 @@ That program reads back all that a load writes, and fails on a record that is mi
 import time
 
 import clients
-import programs
-from clients import MESSAGE_BYTES, Cluster, Report, joined
-from watch import Line, matching
+from clients import MESSAGE_BYTES, Cluster, Report, java, measured
 
 PARTITIONS = 6
 # The level of the feature `transaction.version` at which Java's client speaks each protocol.
 LEVELS = {"TV2": 2, "TV1": 0}
 ABORTS = "a-tenth-aborted"
-
-
-def java(cluster: Cluster, arguments: str, seconds: int = 0) -> list[Line]:
-    command = programs.java(programs.kafka_jars(), "Main", clients.KAFKA_LOGGING, programs.transaction_classes())
-    return cluster.run([*command, joined(cluster.urls), *arguments.split()], 2 * seconds)
-
-
-def measured(cluster: Cluster, seconds: int, arguments: str, size: int = MESSAGE_BYTES) -> Report:
-    lines = java(cluster, f"{arguments} {seconds}", seconds)
-    begin, end = matching(lines, "^(begin|end)$", 2)
-    report = clients.json_report(lines)
-    count = report.pop("count")
-    return report | clients.throughput(report["records_per_s"], begin, end, count, size)
 
 
 def speak(cluster: Cluster, protocol: str) -> None:

@@ -1,6 +1,7 @@
 // The clients of one cluster, with their defaults, and the cluster's feature `transaction.version`.
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.admin.Admin;
@@ -26,9 +27,14 @@ record Servers(String bootstrap) {
     return Admin.create(Map.of("bootstrap.servers", bootstrap));
   }
 
+  KafkaProducer<byte[], byte[]> producer(Map<String, Object> settings) {
+    var config = new HashMap<>(settings);
+    config.put("bootstrap.servers", bootstrap);
+    return new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
+  }
+
   KafkaProducer<byte[], byte[]> producer(String transactionalId) {
-    Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "transactional.id", transactionalId);
-    var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
+    var producer = producer(Map.of("transactional.id", transactionalId));
     producer.initTransactions();
     return producer;
   }
