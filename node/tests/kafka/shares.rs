@@ -20,6 +20,7 @@ mod failover;
 mod fetch;
 mod offsets;
 mod sessions;
+mod turns;
 
 /// This module tests them in every version, because each request depends on the previous one.
 pub const APIS: &[ApiKey] = &[

@@ -1,4 +1,6 @@
 //! What each kind of acknowledgement does, who may send it, and how records die.
+use std::ops::Range;
+
 use wire::kafka::ErrorCode::{InvalidRecordState, InvalidRequest};
 use wire::kafka::Str;
 use wire::kafka::batch::read_batches;
@@ -75,9 +77,9 @@ async fn an_acknowledgement_of_a_record_that_the_member_does_not_hold_changes_no
 #[tokio::test]
 async fn malformed_acknowledgements_are_refused_whole() {
     let (_queue, mut ann) = holding(&[]).await;
-    for (offsets, types) in
-        [(1..1, &[ACCEPT][..]), (1..4, &[]), (1..4, &[ACCEPT, ACCEPT]), (1..4, &[5]), (1..4, &[-1]), (0..4, &[ACCEPT])]
-    {
+    let malformed: [(Range<i64>, &[i8]); 6] =
+        [(1..1, &[ACCEPT]), (1..4, &[]), (1..4, &[ACCEPT, ACCEPT]), (1..4, &[5]), (1..4, &[-1]), (0..4, &[ACCEPT])];
+    for (offsets, types) in malformed {
         let request = ann.acknowledgement(&[(0..1, &[ACCEPT]), (offsets, types)]);
         assert_eq!(ann.send_acknowledgement(&request).await, InvalidRequest, "{request:?}");
     }

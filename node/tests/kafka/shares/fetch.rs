@@ -6,7 +6,7 @@ use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::{CreatePartitionsRequest, ShareFetchRequest, ShareFetchResponse};
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::clients::{ACCEPT, Delivery, EARLIEST, NAME, OK, Queue, acquired, delivered, partitions};
+use super::clients::{ACCEPT, Delivery, EARLIEST, Member, NAME, OK, Queue, acquired, delivered, partitions};
 use crate::kafka::fetch::TOPIC;
 use crate::kafka::transactions::clients::{Producer, TV2, committed, error};
 
@@ -127,6 +127,17 @@ async fn what_does_not_exist_fails_alone() {
     }
 }
 
+async fn all_there_is(member: &mut Member) -> Vec<Delivery> {
+    let mut all = Vec::new();
+    loop {
+        let taken = acquired(&member.fetch_with(|request| request.max_wait_ms = 300).await);
+        if taken.is_empty() {
+            return all;
+        }
+        all.extend(taken);
+    }
+}
+
 /// Writes an aborted record at 0, its marker at 1, and an open record at 2. Returns what a member gets before the
 /// commit, and after it.
 async fn around_a_commit(configs: &[(&str, &str)]) -> [Vec<Delivery>; 2] {
@@ -138,10 +149,10 @@ async fn around_a_commit(configs: &[(&str, &str)]) -> [Vec<Delivery>; 2] {
     assert_eq!(producer.abort().await, OK);
     producer.write(nodes, 0, "open").await;
 
-    let before = [ann.poll().await, ann.poll().await].concat();
+    let before = all_there_is(&mut ann).await;
     assert_eq!(producer.commit().await, OK);
     assert_eq!(committed(nodes, 0).await, ["open"]);
-    [before, [ann.poll().await, ann.poll().await].concat()]
+    [before, all_there_is(&mut ann).await]
 }
 
 #[tokio::test]
