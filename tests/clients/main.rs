@@ -8,6 +8,7 @@ mod messages;
 mod nats;
 mod order;
 mod redis;
+mod shares;
 mod streams;
 mod transaction_queues;
 

@@ -3,7 +3,7 @@
 // moves replicas; `clients queue-kill` works with a queue while somebody else kills the nodes that lead it.
 // `clients go-redis` works with streams, `clients nats-go` with subjects, streams and buckets.
 // `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`,
-// and `clients closing` serves `run --closing`.
+// `clients closing` serves `run --closing`, and `clients share-worker` serves python/share_workers.py.
 // Reads FLOTILLA_BOOTSTRAP, FLOTILLA_RF, FLOTILLA_RECORDS and FLOTILLA_LONG.
 
 package main
@@ -15,7 +15,7 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | login CLIENT | closing | queue-kill | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | login CLIENT | closing | queue-kill | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
@@ -42,6 +42,8 @@ func main() {
 		closingCommand()
 	case "member":
 		os.Exit(memberCommand(os.Args[2:]))
+	case "share-worker":
+		shareWorkerCommand(os.Args[2], os.Args[3])
 	case "failover":
 		os.Exit(failoverCommand(os.Args[2:]))
 	case "reassign":

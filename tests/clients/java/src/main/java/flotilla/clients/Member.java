@@ -30,10 +30,7 @@ public final class Member {
       config.put("heartbeat.interval.ms", 1000);
       config.put("partition.assignment.strategy", CooperativeStickyAssignor.class.getName());
     }
-    AtomicBoolean ended = new AtomicBoolean();
-    Thread input = new Thread(() -> awaitEnd(ended));
-    input.setDaemon(true);
-    input.start();
+    AtomicBoolean ended = endOfInput();
     try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
       consumer.subscribe(List.of(arguments[1]));
       while (!ended.get()) {
@@ -67,6 +64,14 @@ public final class Member {
     }
     System.out.print(text);
     System.out.flush();
+  }
+
+  static AtomicBoolean endOfInput() {
+    AtomicBoolean ended = new AtomicBoolean();
+    Thread input = new Thread(() -> awaitEnd(ended));
+    input.setDaemon(true);
+    input.start();
+    return ended;
   }
 
   private static void awaitEnd(AtomicBoolean ended) {
