@@ -94,7 +94,7 @@ class Judge:
         return self.all_work()
 
     def undone(self) -> list[int]:
-        """The kill can cut off the confirmation of an accept, so a record is done with a delivery that is not released."""
+        """The kill can cut off a confirmation, so a record is done with a delivery that is not released."""
         with self.lock:
             return [n for n in range(self.sent) if self.deliveries.get(n, 0) < (2 if n % 10 == 0 else 1)]
 
