@@ -32,6 +32,7 @@ mod records;
 mod retention;
 mod rows;
 mod rules;
+mod share;
 mod sizes;
 #[cfg(test)]
 mod tests;
@@ -44,8 +45,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use command::{
-    Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult, DeleteScope, Deletion,
-    IdRange, Outline, PositionRange, RangedTake, Reply, Start, StreamRefusal, Take, Terms, TrimStep, Unsent, When,
+    Acknowledge, Acknowledgement, Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult,
+    DeleteScope, Deletion, IdRange, Outline, PositionRange, RangedTake, Replacement, Reply, Start, StreamRefusal, Take,
+    Terms, TrimStep, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -58,7 +60,7 @@ pub use ids::{Place, Run};
 pub use index::Indexed;
 pub(crate) use interest::Audience;
 pub use key::{Key, Part};
-pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, Leases, Receipt};
+pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, LeasedRange, Leases, Receipt};
 pub use owned_run::{OwnedRun, Owner, RunMember};
 pub use owners::Consumer;
 pub use reader::{Reader, ReaderCommand, ReaderRef};
@@ -66,7 +68,7 @@ pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
-pub use rules::{OrderedBy, Rules, RulesError};
+pub use rules::{OrderedBy, Rules, RulesError, ShareRules};
 pub use sizes::Block;
 pub use upgrade::Upgraded;
 pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};

@@ -26,6 +26,21 @@ pub struct Rules {
     /// Without leases, a pending message stays with its consumer until it is claimed. People do not set these by name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leases: Option<Box<Leases>>,
+    /// Set, together with `leases`, for the cursor of a share group. From storage level 5 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub share: Option<Box<ShareRules>>,
+}
+
+/// The rules of a share group's cursor, besides its [`Leases`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareRules {
+    /// The Raft index at which the coordinator has created the group. It tells groups of one name apart.
+    pub group_index: u64,
+    /// The records of open and aborted transactions are delivered too.
+    pub reads_uncommitted: bool,
+    pub can_renew: bool,
+    /// A dead letter has the key and the value of its record.
+    pub letters_have_value: bool,
 }
 
 /// Which messages are delivered one at a time and in order: those that agree in this.
@@ -47,6 +62,22 @@ pub enum RulesError {
 
 impl Rules {
     pub const NAMES: [&str; 4] = ["dead.letter.topic", "delivery.limit", "ordered.by", "pins"];
+
+    /// See [`ShareRules::group_index`].
+    pub fn group_index(&self) -> Option<u64> {
+        self.share.as_ref().map(|share| share.group_index)
+    }
+
+    /// The leases of a stream's own consumer. A share group is none: it has no place among the consumers of a work
+    /// queue, and removes no record there.
+    pub fn consumer_leases(&self) -> Option<&Leases> {
+        self.leases.as_deref().filter(|_| self.share.is_none())
+    }
+
+    /// Whether a message that was delivered so often is not delivered again.
+    pub fn is_spent(&self, deliveries: u64) -> bool {
+        self.delivery_limit.is_some_and(|limit| deliveries >= limit.into())
+    }
 
     /// Sets a rule by its name. An empty value unsets it.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), RulesError> {
