@@ -102,7 +102,7 @@ impl Run {
             Reply::Each(results) => results.into_iter().map(told).collect(),
             Reply::Forgotten(count) => vec![format!("{count} forgotten")],
             Reply::Beaten(result) => vec![format!("{result:?}")],
-            Reply::Transaction(_) | Reply::Pending(_) => panic!("{line} is no command of a transaction"),
+            Reply::Transaction(_) | Reply::Pending(_) | Reply::Share(_) => panic!("{line} has no such reply"),
         };
         trace.extend(self.show(group));
         trace
@@ -113,6 +113,7 @@ impl Run {
         let group = match &shown.kind {
             Kind::Classic(group) => group,
             Kind::Consumer(group) => return vec![show_consumer(group)],
+            Kind::Share(group) => return vec![show_consumer(&group.membership)],
         };
         let member = |(id, member): (&String, &Member)| {
             let star = if group.leader.as_ref() == Some(id) { "*" } else { "" };
