@@ -25,6 +25,8 @@ pub(super) struct Cursors {
     numbers: BTreeMap<String, u32>,
     /// Those of the log's readers included.
     pub(super) bytes: usize,
+    /// How many of the open cursors are those of share groups.
+    shares: usize,
 }
 
 /// The entry and the log, as a command for a cursor finds them.
@@ -43,6 +45,7 @@ impl Cursors {
 
     pub(super) fn insert(&mut self, number: u32, cursor: Cursor) {
         self.bytes += cursor.bytes();
+        self.shares += usize::from(cursor.share().is_some());
         self.numbers.insert(cursor.identity.name.clone(), number);
         self.open.insert(number, cursor);
     }
@@ -56,6 +59,7 @@ impl Cursors {
         self.get(which)?;
         let cursor = self.open.remove(&which.number)?;
         self.bytes -= cursor.bytes();
+        self.shares -= usize::from(cursor.share().is_some());
         self.numbers.remove(&cursor.identity.name);
         Some(cursor)
     }
@@ -97,6 +101,11 @@ impl StreamState {
 
     pub fn cursor_count(&self) -> usize {
         self.cursors.open.len()
+    }
+
+    /// The cursors that a stream counts as its consumers and as its interest. A share group only reads there.
+    pub fn own_cursor_count(&self) -> usize {
+        self.cursors.open.len() - self.cursors.shares
     }
 
     pub fn cursor_at(&self, which: CursorRef) -> Option<&Cursor> {

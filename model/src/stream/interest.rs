@@ -35,7 +35,7 @@ impl StreamState {
                 passing_over.push(which);
             }
         }
-        if passing_over.len() == self.cursor_count() { Audience::Nobody } else { Audience::AllBut(passing_over) }
+        if passing_over.len() == self.own_cursor_count() { Audience::Nobody } else { Audience::AllBut(passing_over) }
     }
 
     /// Notes that the record which is about to get this offset is removed at once.

@@ -4,7 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
+use super::{
+    Block, Condition, Cursor, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId,
+};
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
 use crate::named::is_default;
@@ -230,7 +232,7 @@ impl StreamState {
 
     /// Where the log must start for the rules to hold.
     pub(crate) fn kept_from(&self, extent: Extent) -> i64 {
-        if self.limits.retention == RetentionPolicy::Interest && self.cursor_count() == 0 {
+        if self.limits.retention == RetentionPolicy::Interest && self.own_cursor_count() == 0 {
             return extent.next;
         }
         if self.awaits_filters(extent) { extent.start } else { self.within_limits_from(extent.next, extent) }
@@ -271,13 +273,14 @@ impl StreamState {
         }
     }
 
-    /// Removes those records of the ranges that no cursor needs.
+    /// Removes those records of the ranges that no cursor but a share group's needs.
     pub(super) fn erase_unwanted(&mut self, ranges: &[(i64, i64)], extent: Extent) {
-        self.unwanted(ranges, extent).runs().for_each(|(from, to)| self.erase(from, to));
+        let unwanted = self.unwanted(ranges, extent, |cursor| cursor.share().is_none());
+        unwanted.runs().for_each(|(from, to)| self.erase(from, to));
     }
 
-    /// The offsets of the ranges that lie in the log, and that no cursor needs.
-    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent) -> OffsetSet {
+    /// The offsets of the ranges that lie in the log, and that no cursor needs which `counts`.
+    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent, counts: fn(&Cursor) -> bool) -> OffsetSet {
         let mut unwanted = OffsetSet::default();
         let mut span = Extent { start: extent.next, next: extent.start };
         for (from, to) in ranges.iter().map(|(from, to)| (extent.start.max(*from), extent.next.min(*to))) {
@@ -285,7 +288,8 @@ impl StreamState {
             span = Extent { start: span.start.min(from), next: span.next.max(to) };
         }
 
-        let mut needed = self.cursors.open.values().flat_map(|cursor| cursor.needed(span));
+        let mut needed =
+            self.cursors.open.values().filter(|cursor| counts(cursor)).flat_map(|cursor| cursor.needed(span));
         while !unwanted.is_empty()
             && let Some((from, to)) = needed.next()
         {

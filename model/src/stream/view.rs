@@ -22,7 +22,7 @@ pub struct StreamView {
     pub last_removed: Id,
     /// Records that were ever added.
     pub added: u64,
-    /// Named cursors and readers.
+    /// Named cursors and readers, without share groups.
     pub cursors: usize,
 }
 
@@ -117,7 +117,7 @@ impl StreamState {
             last: self.last_id(extent),
             last_removed: self.head.map_or(Id::ZERO, |head| head.last_removed),
             added: self.added(extent),
-            cursors: self.consumer_count(),
+            cursors: self.own_cursor_count() + self.readers().len(),
         }
     }
 

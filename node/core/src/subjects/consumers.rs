@@ -109,7 +109,7 @@ impl SubjectSession {
         let cursor = self.stream_for(Read, stream).await?.cursor(name);
         let permit = self.authorize_consumer(Read, &cursor, None)?;
         let view = self.subjects.cursors().describe_cursor(&Permit::node(cursor.clone())).await?;
-        let leases = view.rules.leases.filter(|leases| !leases.is_unfinished() && view.rules.share.is_none());
+        let leases = view.rules.consumer_leases().filter(|leases| !leases.is_unfinished());
         let before_ms = leases.ok_or(StreamError::Refused(StreamRefusal::NoCursor))?.paused_until_ms;
         if before_ms != until_ms {
             self.subjects.cursors().pause(&permit, view.generation, until_ms).await?;

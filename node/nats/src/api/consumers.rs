@@ -224,8 +224,8 @@ async fn check_among_others(
     }
 
     let views = client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
-    let others = views.iter().filter(|other| other.name != cursor.name && other.rules.share.is_none());
-    let others: Vec<&Leases> = others.filter_map(|other| other.rules.leases.as_deref()).collect();
+    let others = views.iter().filter(|other| other.name != cursor.name);
+    let others: Vec<&Leases> = others.filter_map(|other| other.rules.consumer_leases()).collect();
     let own = Leases { subjects: config.filter(), consumers_max, ..Leases::default() };
     Ok(own.check_among(&others, is_work_queue)?)
 }

@@ -91,10 +91,10 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
     let mut report = json!({ "time": time, "topic": plan.topic, "partitions": 1, "configs": configs,
         "expired": expired.as_slice(), "left_out": left_out, "kind": request.stream.kind().key(), "vhost": vhost,
-        "stream": name, "consumers": stream.cursor_count(), "unbound_subjects": plan.unbound });
+        "stream": name, "consumers": stream.own_cursor_count(), "unbound_subjects": plan.unbound });
     if !options.dry_run {
         let records = stream.count(extent.start, extent.next);
-        lines.push(restored_line(&request.stream, records, stream.cursor_count() as u64));
+        lines.push(restored_line(&request.stream, records, stream.own_cursor_count() as u64));
         report["records"] = json!(records);
     }
     if keeps_expired {

@@ -29,7 +29,8 @@ impl Handle {
         }
     }
 
-    /// Finds the cursor that a call is for. A group's call does not reach a cursor with leases.
+    /// Finds the cursor that a call is for. A group's call does not reach a cursor with leases, and a JetStream
+    /// consumer's not that of a share group.
     async fn cursor_for(&self, name: &str, call: &CursorCall) -> Result<CursorRef> {
         if matches!(call, CursorCall::Describe | CursorCall::Consumers { .. } | CursorCall::Pending(_)) {
             self.confirm().await?;
@@ -39,6 +40,10 @@ impl Handle {
         if call.is_for_group() && self.named(which, |cursor, _| cursor.leases().is_some())? {
             self.confirm().await?;
             return Err(StreamRefusal::Exists.into());
+        }
+        if is_closed_to_share_groups(call) && self.named(which, |cursor, _| cursor.share().is_some())? {
+            self.confirm().await?;
+            return Err(StreamRefusal::NoCursor.into());
         }
         Ok(which)
     }
@@ -237,6 +242,15 @@ impl Cursors {
         }
         Ok(positions)
     }
+}
+
+/// These calls would deliver, settle or set rules behind the back of a share group's members.
+fn is_closed_to_share_groups(call: &CursorCall) -> bool {
+    use CursorCall::{Configure, Pause, Pull, PullInLine, Settle, SettleGeneration, Skip};
+    matches!(
+        call,
+        Pull { .. } | PullInLine { .. } | Settle(_) | SettleGeneration { .. } | Skip(_) | Pause { .. } | Configure(_)
+    )
 }
 
 fn pending(cursor: &Cursor, query: &PendingQuery, now_ms: i64) -> Vec<stream::Pending> {
