@@ -88,7 +88,7 @@ pub async fn reset_group(
     let position = Whence::parse(&position, rooms.clock().wall_ms()).map_err(Problem::unprocessable)?;
     let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
     let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
-    Ok(Json(rooms.groups.reset_group(&caller, reset).await?))
+    Ok(Json(rooms.shares.reset_group(&caller, reset).await?))
 }
 
 /// Deletes a consumer group without members, and its committed offsets

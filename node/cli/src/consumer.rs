@@ -9,7 +9,8 @@ use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
 use super::output::{UNKNOWN, known, print};
 use super::{Admin, Output, get, segment, terminal};
 
-const HEAD: [&str; 10] = ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD"];
+const HEAD: [&str; 10] =
+    ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD"];
 
 #[derive(Debug, Args)]
 pub struct Options {

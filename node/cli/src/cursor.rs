@@ -185,7 +185,12 @@ async fn note_kind(at: At<'_>, which: &Which) {
 }
 
 /// The cursors of the share group `name` in a log, by partition.
-pub async fn of_share_group(address: &str, vhost: &str, log: &str, name: &str) -> anyhow::Result<Vec<NamedCursorReport>> {
+pub async fn of_share_group(
+    address: &str,
+    vhost: &str,
+    log: &str,
+    name: &str,
+) -> anyhow::Result<Vec<NamedCursorReport>> {
     let path = format!("/v1/cursors?vhost={}&stream={}", segment(vhost), segment(log));
     let mut cursors: Vec<NamedCursorReport> = get(address, &path).await?.json()?;
     cursors.retain(|cursor| cursor.share && cursor.name == name);

@@ -225,7 +225,8 @@ async fn describe(admin: &str, format: Format, shown: &ShownGroup) -> anyhow::Re
     let tables = if group.is_share() { share_tables(admin, group).await } else { partition_table(group) };
     print(format, shown, |_| {
         let members = counted(group.members.len() as u64, "member");
-        format!("{}: {}, {} protocol, {members}, lag {}\n{tables}", group.group, group.state, group.protocol, lag(shown))
+        let ConsumerGroup { group: id, state, protocol, .. } = group;
+        format!("{id}: {state}, {protocol} protocol, {members}, lag {}\n{tables}", lag(shown))
     })?;
     warn_of_unknown_lags(std::slice::from_ref(shown));
     Ok(())
@@ -276,7 +277,7 @@ async fn share_tables(admin: &str, group: &ConsumerGroup) -> String {
 }
 
 /// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are
-/// those of `Groups::reset_group`.
+/// those of `Shares::reset_group`.
 async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<()> {
     let Reset { group, topic, partition, to, dry_run } = reset;
     let partitions = client.chosen_partitions(&topic, &partition, false).await?;

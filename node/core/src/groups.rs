@@ -3,6 +3,7 @@
 pub(crate) mod coordinator;
 mod lag;
 mod reset;
+mod share_lag;
 mod share_members;
 mod transactions;
 mod trend;

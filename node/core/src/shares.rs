@@ -5,6 +5,7 @@ mod deletion;
 mod fetch;
 mod offsets;
 mod opening;
+mod reset;
 mod session;
 mod sweep;
 

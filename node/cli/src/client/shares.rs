@@ -79,7 +79,8 @@ impl Client {
         let read = |answer: AlterShareGroupOffsetsResponse| {
             Error::check_with(answer.error_code, answer.error_message.as_ref().map(|message| message.as_str()))?;
             let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-            partitions.try_for_each(|it| Error::check_with(it.error_code, it.error_message.as_ref().map(|m| m.as_str())))
+            partitions
+                .try_for_each(|it| Error::check_with(it.error_code, it.error_message.as_ref().map(|m| m.as_str())))
         };
         self.ask_coordinator(group, &request, read).await
     }

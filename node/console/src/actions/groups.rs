@@ -44,7 +44,7 @@ async fn reset(request: &Request) -> Result<Step> {
     let position = request.position("position")?;
     let topic = if request.given("topic").is_some() { Some(request.topic()?) } else { None };
     let reset = Reset { group, topic: topic.as_deref(), partitions: &[], position, dry_run: !request.is_confirmed() };
-    let moves = request.rooms.groups.reset_group(&request.caller, reset).await?;
+    let moves = request.rooms.shares.reset_group(&request.caller, reset).await?;
 
     let partitions = counted(moves.len() as u64, "partition");
     if request.is_confirmed() {

@@ -73,9 +73,13 @@ fn counts(cursor: &NamedCursorReport) -> [(&'static str, Option<u64>); 4] {
 
 fn notices(cursor: &NamedCursorReport) -> Markup {
     let figures = cursor.figures.unwrap_or_default();
+    let why_waiting = match cursor.share {
+        true => "cannot leave yet. Does the dead-letter topic exist, with errors.deadletterqueue.group.enable=true?",
+        false => "cannot leave yet. Does the dead-letter topic exist?",
+    };
     let all = [
         ("bad", figures.revivable, "dead message", "can be redriven."),
-        ("bad", figures.dead_waiting, "dead letter", "cannot leave yet. Does the dead-letter topic exist?"),
+        ("bad", figures.dead_waiting, "dead letter", why_waiting),
         ("plain", figures.dead_without_record, "dead message", "left the log, and cannot be redriven."),
         ("warn", figures.pending_without_record, "pending message", "left the log, and cannot be delivered again."),
     ];

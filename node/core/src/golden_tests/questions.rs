@@ -52,7 +52,9 @@ fn questions() {
             Trim: Question::Trim(GROUP, 300);
             Publishers: Question::Publishers;
             Security: Question::Security;
-            NamedCursors: Question::NamedCursors(Named(Selection::default())), Question::NamedCursors(Named(selection()));
+            NamedCursors: Question::NamedCursors(Named(Selection::default())),
+                Question::NamedCursors(Named(selection())),
+                Question::NamedCursors(Named(Selection { shares_of: [GROUP].into(), ..Selection::default() }));
             CursorMessages: Question::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
             HotKey: Question::HotKey(GROUP);
             ReachedBounds: Question::ReachedBounds;
@@ -96,10 +98,11 @@ fn answers() {
             Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
             Security: Answered::Security(Report(security()));
             NamedCursors: Answered::NamedCursors(Report(vec![led_log()])), Answered::NamedCursors(Report(vec![led_queue()])),
-                Answered::NamedCursors(Report(vec![led_stream()]));
+                Answered::NamedCursors(Report(vec![led_stream()])), Answered::NamedCursors(Report(vec![led_share()]));
             CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
             HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
-            ReachedBounds: Answered::ReachedBounds(Report(reached_bounds()));
+            ReachedBounds: Answered::ReachedBounds(Report(reached_bounds())),
+                Answered::ReachedBounds(Report(vec![taken_name()]));
             ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
             Clients: Answered::Clients(Report(vec![client()]));
             Strings: Answered::Strings(Report(strings));
@@ -284,6 +287,10 @@ fn reached_bounds() -> Vec<ReachedBound> {
     [CursorBound::LookAhead, CursorBound::Unacknowledged, CursorBound::Times, CursorBound::Pending].map(reached).into()
 }
 
+fn taken_name() -> ReachedBound {
+    ReachedBound { bound: CursorBound::Name, ..reached_bounds().remove(0) }
+}
+
 fn selection() -> Selection {
     Selection { topic: Some(model::TopicId([7; 16])), name: Some("billing".to_owned()), ..Selection::default() }
 }
@@ -335,6 +342,11 @@ fn led_stream() -> LedLog {
     let usage =
         Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None, has_transactions: false };
     LedLog { log: GROUP, cursors: vec![paused], queue_lag_seconds: None, usage: Some(usage) }
+}
+
+fn led_share() -> LedLog {
+    let cursor = LogCursor { has_leases: true, share_start: Some(300), ..led_log().cursors.remove(0) };
+    LedLog { cursors: vec![cursor], ..led_log() }
 }
 
 fn messages() -> Vec<CursorMessage> {

@@ -1,12 +1,11 @@
 //! Consumer lag: how far committed offsets are behind the ends of their partitions, in records and in seconds.
 //! The coordinator asks each partition's leader for the end and for the timestamp at the committed offset.
 //! Never guesses: if a leader does not answer, the lag is unknown.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use model::assign::Spot;
 use model::controller::internal::CONSUMER_OFFSETS;
-use model::coordinator::share::ShareGroup;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
@@ -72,6 +71,8 @@ struct Wanted {
     log: GroupId,
     offset: i64,
     row: (usize, usize),
+    /// The lag as a share group's cursor has it, which has finished some records beyond its start.
+    counted: Option<i64>,
 }
 
 impl Groups {
@@ -164,9 +165,18 @@ impl Groups {
         Ok(report.into_iter().map(|report| report.group).collect())
     }
 
-    /// The group's partitions that are assigned or have a committed offset.
+    /// The group's partitions that are assigned or have a committed offset, or all of a share group's topics.
     fn rows(&self, group: &Group) -> Vec<Row> {
         let mut rows: BTreeMap<Spot, Option<String>> = group.offsets.keys().map(|spot| (*spot, None)).collect();
+        if let Kind::Share(share) = &group.kind
+            && !share.state().is_deleting
+        {
+            let image = self.image();
+            for topic in share.state().topics.iter().filter_map(|topic| image.topic_by_id(topic.id)) {
+                let indexes = (0..topic.partitions.len() as i32).map(model::PartitionIndex);
+                rows.extend(indexes.map(|partition| (Spot { topic: topic.id, partition }, None)));
+            }
+        }
         self.each_assigned(group, |spot, member| {
             rows.insert(spot, Some(member.to_owned()));
         });
@@ -187,7 +197,9 @@ impl Groups {
                     }
                 }
             }
-            Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
+            // A partition of a share group has no single owner.
+            Kind::Share(_) => {}
+            Kind::Consumer(consumer) => {
                 for (id, member) in &consumer.members {
                     member.assigned.iter().for_each(|spot| visit(*spot, id));
                 }
@@ -210,10 +222,33 @@ impl Groups {
         active
     }
 
-    fn wanted(&self, spot: Spot, offset: Option<i64>, row: (usize, usize)) -> Option<Wanted> {
-        let log = self.image().topic_by_id(spot.topic)?.partition(spot.partition)?.group;
-        let leader = self.leader(log).node?;
-        Some(Wanted { leader, log, offset: offset.unwrap_or(0), row })
+    fn log_at(&self, spot: Spot) -> Option<GroupId> {
+        Some(self.image().topic_by_id(spot.topic)?.partition(spot.partition)?.group)
+    }
+
+    /// The offsets to look up. A share group's start is filled in first, and stands for its committed offset.
+    async fn wanted(&self, groups: &mut [Report], aged: fn(&PartitionLag) -> Option<i64>) -> Vec<Wanted> {
+        let of_shares = groups.iter().filter(|report| report.group.is_share()).flat_map(|report| &report.rows);
+        let logs: BTreeSet<GroupId> = of_shares.filter_map(|(spot, _)| self.log_at(*spot)).collect();
+        let share_lags = self.share_lags(logs).await;
+
+        let mut wanted = Vec::new();
+        for (index, Report { group, rows }) in groups.iter_mut().enumerate() {
+            for (row, (spot, _)) in rows.iter().enumerate() {
+                let Some(log) = self.log_at(*spot) else { continue };
+                let Some(leader) = self.leader(log).node else { continue };
+                let mut counted = None;
+                if group.is_share() {
+                    let Some(of_log) = share_lags.get(&log) else { continue };
+                    let unfinished = of_log.get(&group.group);
+                    group.partitions[row].committed = unfinished.map(|it| it.start);
+                    counted = unfinished.map(|it| it.records);
+                }
+                let offset = aged(&group.partitions[row]).unwrap_or(0);
+                wanted.push(Wanted { leader, log, offset, row: (index, row), counted });
+            }
+        }
+        wanted
     }
 
     fn report(&self, id: &str, group: &Group) -> Report {
@@ -253,12 +288,8 @@ impl Groups {
     /// The lag in seconds is the age of the record at `aged`.
     async fn look_up(&self, groups: &mut [Report], aged: fn(&PartitionLag) -> Option<i64>) {
         let mut by_leader = BTreeMap::<NodeId, Vec<Wanted>>::new();
-        for (index, Report { group, rows }) in groups.iter().enumerate() {
-            for (row, (spot, _)) in rows.iter().enumerate() {
-                if let Some(wanted) = self.wanted(*spot, aged(&group.partitions[row]), (index, row)) {
-                    by_leader.entry(wanted.leader).or_default().push(wanted);
-                }
-            }
+        for wanted in self.wanted(groups, aged).await {
+            by_leader.entry(wanted.leader).or_default().push(wanted);
         }
         let questions = by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
         let asked = questions.map(async |(leader, some)| {
@@ -266,7 +297,7 @@ impl Groups {
             some.iter().zip(self.ask(leader, Places { offsets }).await.unwrap_or_default())
         });
         let now_ms = self.clock.wall_ms();
-        for (Wanted { row: (group, row), offset, .. }, place) in join_all(asked).await.into_iter().flatten() {
+        for (Wanted { row: (group, row), offset, counted, .. }, place) in join_all(asked).await.into_iter().flatten() {
             let Some(place) = place else { continue };
             let group = &mut groups[*group].group;
             let row = &mut group.partitions[*row];
@@ -276,8 +307,9 @@ impl Groups {
             let committed = row.committed.unwrap_or(0);
             // A consumer need not commit beyond its last record, so markers and aborted records after it are no lag.
             let has_no_record = *offset < place.end && place.timestamp_ms.is_none();
-            let lag = if has_no_record { 0 } else { (place.end - committed.max(place.log_start)).max(0) };
-            let waits_ms = place.timestamp_ms.map_or(0, |timestamp| (now_ms - timestamp).max(0));
+            let beyond = (place.end - committed.max(place.log_start)).max(0);
+            let lag = if has_no_record { 0 } else { counted.unwrap_or(beyond) };
+            let waits_ms = place.timestamp_ms.filter(|_| lag > 0).map_or(0, |timestamp| (now_ms - timestamp).max(0));
             (row.lag, row.lag_seconds) = (Some(lag), Some(waits_ms as f64 / 1_000.0));
             group.lag += lag;
         }
@@ -337,8 +369,12 @@ fn members(group: &Group, rows: &[Row]) -> Vec<GroupMember> {
         Kind::Classic(classic) => {
             classic.members.iter().map(|(id, of)| member((id, &of.instance, &of.client_id, &of.client_host))).collect()
         }
-        Kind::Consumer(consumer) | Kind::Share(ShareGroup { membership: consumer, .. }) => {
+        Kind::Consumer(consumer) => {
             consumer.members.iter().map(|(id, of)| member((id, &of.instance, &of.client_id, &of.client_host))).collect()
         }
+        Kind::Share(share) => Vec::from_iter(share.membership.members.iter().map(|(id, of)| GroupMember {
+            partitions: of.assigned.len(),
+            ..member((id, &of.instance, &of.client_id, &of.client_host))
+        })),
     }
 }

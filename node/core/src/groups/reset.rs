@@ -71,9 +71,9 @@ pub enum NotChanged {
     Coordinator(#[from] NotReported),
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// A large reset takes several commits, and a later one failed.
-    #[error("{error} ({done} of {all} partitions are reset)")]
-    Partly { error: AskError, done: usize, all: usize },
+    /// The reset takes several commits, and one failed.
+    #[error("{why} ({done} of {all} partitions are reset)")]
+    Partly { why: String, done: usize, all: usize },
 }
 
 fn stop_first(members: &[String]) -> String {
@@ -98,7 +98,7 @@ struct Target {
 
 impl Groups {
     /// Commits the offsets of a position for a group without members, and returns them beside the old ones.
-    pub async fn reset_group(&self, caller: &Caller, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
+    pub(crate) async fn reset_group(&self, caller: &Caller, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
         let access = self.0.cluster.access();
         access.authorize(caller, Read, Resource::group(reset.group))?;
         let group = self.without_members(reset.group).await?;
@@ -197,7 +197,7 @@ impl Groups {
             match self.ask(coordinator, request).await {
                 Ok(()) => done += some.len(),
                 Err(error) if done == 0 => return Err(not_changed(group, error)),
-                Err(error) => return Err(NotChanged::Partly { error, done, all: targets.len() }),
+                Err(error) => return Err(NotChanged::Partly { why: error.to_string(), done, all: targets.len() }),
             }
         }
         Ok(())

@@ -24,7 +24,9 @@ pub(super) fn what(reached: &ReachedBound) -> String {
         CursorBound::Strings => format!(
             "Redis' strings use {STRINGS_PERCENT_WARNED}% of their bound or more, at which SET refuses new keys"
         ),
-        CursorBound::Name => format!("{subject} belongs to another protocol, so the share group of that name gets nothing there"),
+        CursorBound::Name => {
+            format!("{subject} belongs to another protocol, so the share group of that name gets nothing there")
+        }
     }
 }
 

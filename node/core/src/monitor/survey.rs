@@ -53,7 +53,10 @@ fn backlogs(consumers: &[ConsumerStatus], dead_letter_queues: &BTreeSet<ChartTar
                 *lag = lag.and(consumer.lag());
             }
             ConsumerKind::Queue => backlogs.extend(of_queue(consumer, dead_letter_queues)),
-            ConsumerKind::RedisGroup | ConsumerKind::JetstreamConsumer | ConsumerKind::Cursor | ConsumerKind::ShareGroup => {
+            ConsumerKind::RedisGroup
+            | ConsumerKind::JetstreamConsumer
+            | ConsumerKind::Cursor
+            | ConsumerKind::ShareGroup => {
                 backlogs.extend(behind(consumer));
             }
         }

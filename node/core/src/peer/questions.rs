@@ -229,7 +229,7 @@ pub struct OffsetLookup {
 pub struct ConsumerGroup {
     /// The id of the group.
     pub group: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer` or `share`.
     pub protocol: String,
     /// The state of the group, as Kafka names it.
     pub state: String,
@@ -240,8 +240,14 @@ pub struct ConsumerGroup {
     pub members: Vec<GroupMember>,
     /// The number of unread records, summed over the partitions whose lag is known.
     pub lag: i64,
-    /// The partitions that are assigned or have a committed offset.
+    /// The partitions that are assigned or have a committed offset; of a share group, all of its topics'.
     pub partitions: Vec<PartitionLag>,
+}
+
+impl ConsumerGroup {
+    pub fn is_share(&self) -> bool {
+        self.protocol == "share"
+    }
 }
 
 /// One member of a consumer group.
@@ -266,18 +272,20 @@ pub struct PartitionLag {
     pub topic: String,
     /// The number of the partition.
     pub partition: i32,
-    /// The committed offset, which is the next one to read. Null if the group has committed none.
+    /// The committed offset, which is the next one to read. Null if the group has committed none. For a share
+    /// group, the offset of its oldest unfinished record.
     pub committed: Option<i64>,
     /// The offset after the last record. Null if the partition's leader does not answer.
     pub end: Option<i64>,
     /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is
-    /// committed. It is 0 if only markers of transactions and less than 4 MiB of aborted records are left.
+    /// committed. It is 0 if only markers of transactions and less than 4 MiB of aborted records are left. For a
+    /// share group, its unread and pending records.
     pub lag: Option<i64>,
     /// The age of the next record to read, in seconds. It is 0 if the group has read everything.
     pub lag_seconds: Option<f64>,
     /// The recent growth of the lag, in records per second.
     pub growth_per_second: Option<f64>,
-    /// The id of the member that the partition is assigned to.
+    /// The id of the member that the partition is assigned to; null in a share group.
     pub owner: Option<String>,
     /// The host that the owner connects from.
     pub host: Option<String>,

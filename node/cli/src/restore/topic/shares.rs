@@ -28,7 +28,8 @@ impl ShareStarts {
     pub async fn set(&self, client: &Client, topic: &str) {
         for (group, starts) in &self.0 {
             if let Err(error) = client.set_share_starts(group, topic, starts).await {
-                let each = Vec::from_iter(starts.iter().map(|(index, offset)| format!("{offset} in partition {index}")));
+                let each =
+                    Vec::from_iter(starts.iter().map(|(index, offset)| format!("{offset} in partition {index}")));
                 output::warn(format!(
                     "share group {group} was not moved to its offsets in {topic} ({error}). They are {}: stop its \
                      members, and set them with `flotilla group reset`",

@@ -153,7 +153,7 @@ impl Handle {
 }
 
 /// The log as a cursor sees it. Only a share group may read beyond the last stable offset.
-fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
+pub(super) fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
     if Visible::of(cursor) == Visible::Committed { machine.stable_extent() } else { machine.extent() }
 }
 

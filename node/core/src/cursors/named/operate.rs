@@ -251,9 +251,10 @@ impl Cursors {
             }
         }
 
+        let enable = if view.rules.share.is_some() { ", with errors.deadletterqueue.group.enable=true" } else { "" };
         let (waiting, gone) = match &view.rules.dead_letter_topic {
             Some(topic) => (
-                format!("their dead letters have yet to reach topic {topic}; create it if it is missing"),
+                format!("their dead letters have yet to reach topic {topic}; create it if it is missing{enable}"),
                 format!("their records have left the log, so only the dead-letter topic {topic} can have them"),
             ),
             None => (

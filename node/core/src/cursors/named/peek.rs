@@ -6,6 +6,7 @@ use model::GroupId;
 use model::partition::PartitionMachine;
 use model::stream::{Cursor, Id};
 
+use super::leader::extent_of;
 use crate::base::message::view;
 use crate::cursors::page::PAGE_BYTES;
 use crate::cursors::{Cursors, PEEK_MAX};
@@ -93,7 +94,7 @@ fn first_messages(
 
     let mut messages = BTreeMap::new();
     for offset in
-        passing.unwrap_or_else(|| cursor.unread(machine.stable_extent()).flat_map(offsets).take(count).collect())
+        passing.unwrap_or_else(|| cursor.unread(extent_of(cursor, machine)).flat_map(offsets).take(count).collect())
     {
         messages.insert(offset, bare(offset, CursorMessageState::Unread));
     }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use super::leader::extent_of;
 use crate::access::Caller;
 use crate::base::{AskError, Gathered};
 use crate::cursors::{Cursors, NamedCursor, StreamHandle};
@@ -201,8 +202,7 @@ impl Cursors {
     }
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
-        let leases = view.rules.leases.as_ref().filter(|_| !view.leases.is_reader && view.rules.share.is_none());
-        let leases = leases.filter(|leases| !leases.is_unfinished())?;
+        let leases = view.rules.consumer_leases().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
         let has_lines = self.image().require(Level::V5).is_ok();
         let handle = self.0.leaders.lock().get(&local.group()).cloned().filter(|_| has_lines);
         // The subscribers of a push consumer stand in its line too.
@@ -367,7 +367,7 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
 
 /// Nothing waits for a Redis group that starts at an id which its stream has yet to reach.
 fn view_of(cursor: &Cursor, machine: &PartitionMachine) -> NamedCursorView {
-    let (stream, extent) = (machine.stream(), machine.stable_extent());
+    let (stream, extent) = (machine.stream(), extent_of(cursor, machine));
     let view = cursor.view(stream, extent);
     let id = stream.view(extent).last;
     if cursor.unread(extent).next().is_some_and(|(offset, _)| view.progress.passes_over(Position { offset, id })) {
