@@ -25,7 +25,7 @@ TIMEOUT_S = 20
 # These verbs act after their response, so a log that stays as it was is looked at again after the others have changed.
 ACTS_LATER = re.compile(r"retention|policy set|\$JS\.ACK")
 # These verbs change a log in ways that a `State` does not show.
-LEAVES_TRACES = re.compile(r"retention|policy set|bind|cursor set|group reset|OffsetCommit|EndTxn|LOG \d+-")
+LEAVES_TRACES = re.compile(r"retention|policy set|bind|cursor set|group reset|OffsetCommit|EndTxn|Share|LOG \d+-")
 LOOKS = re.compile(r"\w+ (ls|describe|peek|consume)\b")
 BACKUP = WORK / "backup"
 

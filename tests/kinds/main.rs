@@ -24,6 +24,11 @@ fn every_verb_does_to_every_kind_what_the_table_says() {
 }
 
 #[test]
+fn a_share_group_is_one_consumer_that_other_doors_leave_alone_and_restores_keep() {
+    passes("shares.py", &[free_ports(6).to_string()]);
+}
+
+#[test]
 fn the_manual_has_the_table_of_kinds() {
     passes("table.py", &[]);
 }

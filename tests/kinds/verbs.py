@@ -13,6 +13,7 @@ from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from logs import DAY_MS, MESSAGES, Log
 from node import ADDRESSES, KAFKA_CONFIG, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
 from pika.adapters.blocking_connection import BlockingChannel
+from sharing import ACCEPT, Member
 
 # confluent-kafka warns of AlterConfigs.
 warnings.simplefilter("ignore", DeprecationWarning)
@@ -71,6 +72,19 @@ def commit_in_transaction(log: Log) -> None:
     transact(log, lambda producer: producer.send_offsets_to_transaction(offsets, group, log.leader_timeout_s))
 
 
+def share(log: Log, step: Callable[[Member], object]) -> None:
+    with closing(Member(f"{log.stem}-sharers", log.name)) as member:
+        member.start_at(0)
+        step(member)
+
+
+def accept_all(member: Member) -> None:
+    member.beat(0)
+    offsets = member.take()
+    member.acknowledge(ACCEPT, offsets[0], offsets[-1])
+    member.beat(-1)
+
+
 KAFKA: dict[str, Callable[[Log], object]] = {
     "Produce": lambda log: log.clients.produce(log.name),
     "CreateTopics": lambda log: result(log.clients.admin.create_topics([NewTopic(log.name, 1)])),
@@ -84,6 +98,8 @@ KAFKA: dict[str, Callable[[Log], object]] = {
     "DeleteGroups": lambda log: result(log.clients.admin.delete_consumer_groups([log.consumer])),
     "AddPartitionsToTxn; Produce; EndTxn": lambda log: transact(log, lambda writer: writer.produce(log.name, "job")),
     "AddOffsetsToTxn; TxnOffsetCommit; EndTxn": commit_in_transaction,
+    "AlterShareGroupOffsets; ShareFetch; ShareAcknowledge": lambda log: share(log, accept_all),
+    "AlterShareGroupOffsets; DeleteShareGroupOffsets": lambda log: share(log, Member.delete_offsets),
 }
 
 

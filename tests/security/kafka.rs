@@ -22,6 +22,18 @@ pub fn set_log_level(address: SocketAddr, level: &str) {
     assert_eq!(Kafka::connect(address).ask(&format!("44 v0 [8b \"1\" [root 0b {level}]] 0b")).code_after("i["), 0);
 }
 
+/// Replaces the word `ID:NAME` with the id of that topic, as the user `admin` learns it.
+pub fn with_topic_id(address: SocketAddr, request: &str) -> String {
+    let Some((before, rest)) = request.split_once("ID:") else { return request.to_owned() };
+    let (name, after) = rest.split_once(' ').expect("a field after the id");
+    let metadata = Kafka::log_in(address, "admin").ask(&format!("3 f10 [0l 0l {name};] 0b 0b 0b")).bytes;
+
+    // The id follows the name.
+    let at = metadata.windows(name.len()).rposition(|bytes| bytes == name.as_bytes()).expect("the topic") + name.len();
+    let id = Vec::from_iter(metadata[at..at + 16].iter().map(|byte| format!("{byte}b")));
+    format!("{before}{} {after}", id.join(" "))
+}
+
 pub struct Kafka {
     socket: TcpStream,
     is_flexible: bool,

@@ -57,6 +57,7 @@ fn closed_site() -> Site {
     for user in USERS {
         site.add_user(user, "operator");
         site.as_owner(&format!("acl allow {user} write --transactional-id till"));
+        site.as_owner(&format!("acl allow {user} read --group till"));
         let names = if matches!(user, "none" | "acl") { r"^amq\.nats$" } else { ".*" };
         for vhost in ["/", "shop"] {
             site.as_owner(&format!(

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::amqp::Amqp;
 use crate::curl::{Call, Who};
-use crate::kafka::{Kafka, LOGIN_KEYS};
+use crate::kafka::{Kafka, LOGIN_KEYS, with_topic_id};
 use crate::roles::{Row, table};
 use crate::site::{Site, password_of, printed};
 use crate::{nats, redis, until};
@@ -193,6 +193,7 @@ impl Case {
 
     fn by_kafka(&self, site: &Site, user: &str) -> Outcome {
         let (_name, request) = self.request.split_once(' ').expect("a name and a request");
+        let request = &with_topic_id(site.node().kafka(), request);
         let mut client = Kafka::log_in(site.node().kafka(), user);
         let before = self.note("after").unwrap_or_default();
         let mut response = client.ask(request);
