@@ -6,7 +6,7 @@ use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::{CreatePartitionsRequest, ShareFetchRequest, ShareFetchResponse};
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::clients::{ACCEPT, Delivery, EARLIEST, NAME, OK, Queue, acquired, delivered, partitions};
+use super::clients::{ACCEPT, Delivery, EARLIEST, Member, NAME, OK, Queue, acquired, delivered, partitions};
 use crate::kafka::fetch::TOPIC;
 use crate::kafka::transactions::clients::{Producer, TV2, committed, error};
 
@@ -115,7 +115,8 @@ async fn what_does_not_exist_fails_alone() {
     let mut ann = queue.join("ann").await;
     ann.partitions = vec![0, 7];
     let response = ann.fetch_with(|_| {}).await;
-    let seen: BTreeSet<_> = partitions(&response).iter().map(|of| (of.partition_index, of.error_code, of.acquired_records.len())).collect();
+    let seen: BTreeSet<_> =
+        partitions(&response).iter().map(|of| (of.partition_index, of.error_code, of.acquired_records.len())).collect();
     assert_eq!(seen, BTreeSet::from([(0, 0, 1), (7, ErrorCode::UnknownTopicOrPartition.code(), 0)]));
 
     for topic in [Uuid::ONE, Uuid::ZERO] {
@@ -123,6 +124,17 @@ async fn what_does_not_exist_fails_alone() {
         ann.epoch = 0;
         let response = ann.fetch_with(|request| request.max_wait_ms = 60_000).await;
         assert_eq!(error(partitions(&response)[0].error_code), ErrorCode::UnknownTopicId);
+    }
+}
+
+async fn all_there_is(member: &mut Member) -> Vec<Delivery> {
+    let mut all = Vec::new();
+    loop {
+        let taken = acquired(&member.fetch_with(|request| request.max_wait_ms = 300).await);
+        if taken.is_empty() {
+            return all;
+        }
+        all.extend(taken);
     }
 }
 
@@ -137,10 +149,10 @@ async fn around_a_commit(configs: &[(&str, &str)]) -> [Vec<Delivery>; 2] {
     assert_eq!(producer.abort().await, OK);
     producer.write(nodes, 0, "open").await;
 
-    let before = [ann.poll().await, ann.poll().await].concat();
+    let before = all_there_is(&mut ann).await;
     assert_eq!(producer.commit().await, OK);
     assert_eq!(committed(nodes, 0).await, ["open"]);
-    [before, [ann.poll().await, ann.poll().await].concat()]
+    [before, all_there_is(&mut ann).await]
 }
 
 #[tokio::test]
