@@ -76,7 +76,7 @@ mod tests {
         let rules = Rules { share: Some(Box::default()), ..Rules::default() };
         let changes = [
             Change::Configure(Named(rules.clone())),
-            Change::Acknowledge(Acknowledge { consumer: String::new(), take_token: None, ranges: Vec::new() }),
+            Change::Acknowledge(Acknowledge { consumer: String::new(), ranges: Vec::new() }),
             Change::Dismiss(String::new()),
             Change::Recall,
             Change::Replace(Named(Replacement { start, rules: Rules::default() })),

@@ -211,8 +211,6 @@ pub struct Unsent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledge {
     pub consumer: String,
-    /// The token of the take that follows in the same request. A repetition must not settle what that has delivered.
-    pub take_token: Option<u64>,
     /// Ascending, without overlap.
     pub ranges: Vec<Acknowledgement>,
 }

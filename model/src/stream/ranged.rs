@@ -4,7 +4,7 @@
 use super::cursor::Around;
 use super::{
     Change, Claimed, Command, Cursor, Id, IdRange, LeaseVerdict, Position, PositionRange, RangedTake, Receipt,
-    RetentionPolicy, StreamRefusal, StreamState, Take,
+    RetentionPolicy, StreamRefusal, Take,
 };
 use crate::cursor::ackset::{AckSetRefusal, Ranges};
 use crate::limits;
@@ -43,16 +43,6 @@ impl RangedTake {
         let named = self.messages.iter().flat_map(|range| (0..=range.more).filter_map(move |place| range.at(place)));
         messages.extend(named.take(self.count()));
         Take { consumer: self.consumer, token: self.token, skipped: self.skipped, messages }
-    }
-}
-
-impl StreamState {
-    /// The messages `from..to` of one batch, whose largest timestamp is `time_ms`. The ids of a batch count up.
-    pub fn position_ranges(&self, from: i64, to: i64, time_ms: i64) -> impl Iterator<Item = PositionRange> + '_ {
-        (from..to).step_by(usize::from(u8::MAX) + 1).map(move |offset| PositionRange {
-            first: Position { offset, id: self.id_of(offset, time_ms) },
-            more: u8::try_from(to - offset - 1).unwrap_or(u8::MAX),
-        })
     }
 }
 

@@ -6,7 +6,7 @@ use super::cursor::Around;
 use super::owners::NOBODY;
 use super::{
     Acknowledge, Acknowledgement, Cursor, Extent, Id, LeaseVerdict, LeasedRange, Position, Replacement, ShareRules,
-    StreamRefusal, Unsent,
+    StreamRefusal, StreamState, Unsent,
 };
 use crate::cursor::ackset::AckSetRefusal;
 use crate::limits;
@@ -24,20 +24,21 @@ impl Cursor {
     /// The messages that apply would settle at `now_ms`, each range with its verdict.
     ///
     /// # Errors
-    /// The consumer does not hold one of the offsets. Those pass that lie below the log start, and those that an accept
-    /// or a reject finds as it would leave them, so that it can be repeated.
+    /// The consumer does not hold one of the records. Offsets without a record pass. So do those below the oldest
+    /// unfinished message, if an accept or a reject finds them as it would leave them.
     pub fn verdicts(
         &self,
         acknowledge: &Acknowledge,
         now_ms: i64,
+        stream: &StreamState,
         extent: Extent,
     ) -> Result<Vec<(LeasedRange, LeaseVerdict)>, StreamRefusal> {
         let can_renew = self.require_share()?.can_renew;
         let consumer = self.owners.numbers.get(&acknowledge.consumer).copied();
         let is_held = |range: &LeasedRange| {
-            let is_own = Some(range.consumer) == consumer && Some(range.token) != acknowledge.take_token;
-            (is_own && now_ms < range.due_ms) || planted::is(Bug::AnybodyAcknowledges)
+            (Some(range.consumer) == consumer && now_ms < range.due_ms) || planted::is(Bug::AnybodyAcknowledges)
         };
+        let records = |from: i64, to: i64| stream.count(from.max(extent.start), to);
 
         let mut verdicts = Vec::new();
         let mut end = 0;
@@ -50,17 +51,17 @@ impl Cursor {
             }
             end = last + 1;
 
-            let start = extent.start.clamp(first, end);
-            let mut held = 0;
+            let mut others = records(first, end);
             for range in self.leased_ranges(first, end).filter(is_held) {
-                held += range.to.max(start).abs_diff(range.from.max(start));
+                others -= records(range.from, range.to);
                 verdicts.push((range, verdict));
             }
 
-            let others = end.abs_diff(start) - held;
+            let are_finished = || others == records(first, self.oldest(stream, extent).unwrap_or(end).min(end));
+            let dead = || self.died.count(first.max(extent.start), end);
             let passes = match verdict {
-                LeaseVerdict::Accept => others == 0 || self.unsettled(Extent { start, next: end }) == held,
-                LeaseVerdict::Reject => others == self.died.count(start, end),
+                LeaseVerdict::Accept => others == 0 || (are_finished() && dead() == 0),
+                LeaseVerdict::Reject => others == 0 || (are_finished() && dead() >= others),
                 LeaseVerdict::Release { .. } => others == 0,
                 LeaseVerdict::Renew => others == 0 && can_renew,
                 LeaseVerdict::Retire => false,
@@ -72,15 +73,10 @@ impl Cursor {
         Ok(verdicts)
     }
 
-    /// How many offsets of the span are unread, pending or dead.
-    fn unsettled(&self, span: Extent) -> u64 {
-        self.needed(span).map(|(from, to)| to.min(span.next).abs_diff(from)).sum()
-    }
-
     /// Returns the number of messages that have got a verdict.
     pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge, around: Around<'_>) -> Result<u64, StreamRefusal> {
         let now_ms = around.at.leader_ts;
-        let verdicts = self.verdicts(acknowledge, now_ms, around.extent)?;
+        let verdicts = self.verdicts(acknowledge, now_ms, around.stream, around.extent)?;
         let with_reject = verdicts.iter().filter(|(_, verdict)| *verdict == LeaseVerdict::Reject);
         let rejected: Vec<Position> = with_reject.flat_map(|(range, _)| self.messages_of(*range)).collect();
         // A confirmed reject is final, so its dead letter must fit.

@@ -273,11 +273,15 @@ impl Cursor {
         present.next().map(|(first, _)| first)
     }
 
-    pub fn view(&self, stream: &StreamState, extent: Extent) -> NamedCursorView {
+    /// See [`NamedCursorView::oldest`].
+    pub(super) fn oldest(&self, stream: &StreamState, extent: Extent) -> Option<i64> {
         let present = |(from, to): (i64, i64)| stream.present(from.max(extent.start), to);
-        let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
         let first_unread = self.unread(extent).flat_map(present).next().map(|(first, _)| first);
+        first_unread.into_iter().chain(self.oldest_pending(stream, extent)).min()
+    }
 
+    pub fn view(&self, stream: &StreamState, extent: Extent) -> NamedCursorView {
+        let count = |(from, to): (i64, i64)| stream.count(from.max(extent.start), to);
         let pending = self.owners.count as u64;
         let with_record: u64 = self.owners.offsets.runs().map(count).sum();
         let first_id = self.owners(None, Id::ZERO).next().map(|(id, _)| id);
@@ -293,7 +297,7 @@ impl Cursor {
             rules: self.identity.rules.clone(),
             progress: Progress { lost: self.progress.lost + passed, ..self.progress },
             unread: self.unread(extent).map(count).sum(),
-            oldest: first_unread.into_iter().chain(self.oldest_pending(stream, extent)).min(),
+            oldest: self.oldest(stream, extent),
             pending,
             pending_without_record: pending.saturating_sub(with_record),
             pending_ids,

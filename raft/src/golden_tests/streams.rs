@@ -141,7 +141,7 @@ fn commands() {
             AcceptIds: Change::AcceptIds(vec![IdRange { first: ID, more: 300 }]);
             AcceptOffsets: Change::AcceptOffsets(Ranges::of([(5, 300)]));
             Pause: Change::Pause(Some(NOW));
-            Acknowledge: Change::Acknowledge(Acknowledge { consumer: name(), take_token: Some(TOKEN), ranges: vec![REJECTED] });
+            Acknowledge: Change::Acknowledge(Acknowledge { consumer: name(), ranges: vec![REJECTED] });
             Dismiss: Change::Dismiss(name());
             Recall: Change::Recall;
             Replace: Change::Replace(Named(Replacement { start: START, rules: shared() }));

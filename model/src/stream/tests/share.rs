@@ -16,30 +16,24 @@ pub(super) fn replace(offset: i64, rules: Rules) -> Change {
 }
 
 fn acknowledge(consumer: &str, first: i64, last: i64, verdict: LeaseVerdict) -> Acknowledge {
-    Acknowledge {
-        consumer: consumer.to_owned(),
-        take_token: None,
-        ranges: vec![Acknowledgement { first, last, verdict }],
-    }
+    Acknowledge { consumer: consumer.to_owned(), ranges: vec![Acknowledgement { first, last, verdict }] }
 }
 
 impl Log {
     /// A log with one batch, and a share group's cursor.
     fn shared(records: i32, rules: Rules) -> (Self, CursorRef) {
-        let mut log = Log::stream();
+        let mut log = Log { is_ranged: true, ..Log::stream() };
         log.run(Command::Upgrade).unwrap();
         log.append(records);
         let which = log.open("workers", rules).unwrap();
         (log, which)
     }
 
-    /// Takes `from..to` of one batch.
     fn acquire(&mut self, which: CursorRef, consumer: &str, from: i64, to: i64) -> Result<u64, StreamRefusal> {
         self.tokens += 1;
-        let messages = self.machine.stream().position_ranges(from, to, self.times[from as usize]).collect();
-        let take =
-            RangedTake { consumer: consumer.to_owned(), token: self.tokens, skipped: Ranges::default(), messages };
-        self.change(which, Change::TakeRanges(take))
+        let messages = (from..to).map(|offset| self.position(offset)).collect();
+        let take = Take { consumer: consumer.to_owned(), token: self.tokens, skipped: Ranges::default(), messages };
+        self.change(which, Change::Take(take))
     }
 
     fn acknowledge(&mut self, which: CursorRef, acknowledge: Acknowledge) -> Result<u64, StreamRefusal> {
@@ -84,14 +78,28 @@ fn consumers_whose_leases_merely_end_leave_nothing_behind() {
 }
 
 #[test]
-fn a_repeated_request_does_not_release_what_its_own_take_has_delivered() {
+fn an_accepted_record_passes_only_below_the_oldest_unfinished_one() {
     let (mut log, which) = Log::shared(2, shared(1, 5));
+    let accept = |consumer, offset| acknowledge(consumer, offset, offset, LeaseVerdict::Accept);
     log.acquire(which, "ann", 0, 2).unwrap();
-    let release = Acknowledge { take_token: Some(log.tokens + 1), ..acknowledge("ann", 0, 1, RELEASE) };
 
-    assert_eq!(log.acknowledge(which, release.clone()), Ok(2));
-    assert_eq!(log.acquire(which, "ann", 0, 2), Ok(2));
-    assert_eq!(log.acknowledge(which, release), Err(StreamRefusal::NotHeld));
+    assert_eq!(log.acknowledge(which, accept("ann", 1)), Ok(1));
+    assert_eq!(log.acknowledge(which, accept("bob", 1)), Err(StreamRefusal::NotHeld));
+    assert_eq!(log.acknowledge(which, accept("ann", 0)), Ok(1));
+    assert_eq!(log.acknowledge(which, accept("bob", 1)), Ok(0));
+}
+
+#[test]
+fn a_held_record_that_is_removed_spoils_no_verdict_on_its_neighbours() {
+    for verdict in [LeaseVerdict::Accept, LeaseVerdict::Reject, LeaseVerdict::Renew, RELEASE] {
+        let (mut log, which) = Log::shared(3, shared(1, 5));
+        log.acquire(which, "ann", 0, 3).unwrap();
+        log.run(Command::Remove(vec![log.position(1)])).unwrap();
+        let retire = Receipt { offset: 1, deliveries: 1, verdict: LeaseVerdict::Retire };
+        log.change(which, Change::Settle(vec![retire])).unwrap();
+
+        assert_eq!(log.acknowledge(which, acknowledge("ann", 0, 2, verdict)), Ok(2), "{verdict:?}");
+    }
 }
 
 #[test]

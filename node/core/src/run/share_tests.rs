@@ -1,6 +1,7 @@
 //! Share groups through the entries of their room, on one real node in paused time.
 mod deletion_tests;
 mod letter_tests;
+mod record_tests;
 
 use model::controller::security::{ANY, Acl, Authorization, Kind, Operation, SecurityChange, USER_TYPE, UserChange};
 use model::controller::{

@@ -161,6 +161,22 @@ async fn open_and_aborted_records_are_delivered_by_default() {
 }
 
 #[tokio::test]
+async fn the_lag_has_open_records_and_no_marker_that_follows_the_last_fetch() {
+    let mut queue = Queue::start(1, &[EARLIEST]).await;
+    let mut ann = queue.join("ann").await;
+    assert!(ann.poll().await.is_empty());
+    let nodes = std::slice::from_ref(&queue.node);
+    let mut producer = Producer::start(nodes, "tx", TV2).await;
+    producer.write(nodes, 0, "open").await;
+    queue.reaches(0, 1).await;
+
+    assert_eq!(ann.take().await, [(0, 1)]);
+    assert_eq!(ann.acknowledge(0..1, &[ACCEPT]).await, OK);
+    assert_eq!(producer.commit().await, OK);
+    queue.reaches(2, 0).await;
+}
+
+#[tokio::test]
 async fn read_committed_delivers_only_what_is_committed() {
     let configs = [EARLIEST, ("share.isolation.level", "read_committed")];
     assert_eq!(around_a_commit(&configs).await, [vec![], vec![(2, 1)]]);

@@ -334,7 +334,7 @@ pub(super) fn share_groups(log: &mut Log<'_>) {
     };
     let acknowledge = |consumer: &str, first, last, verdict| {
         let ranges = vec![Acknowledgement { first, last, verdict }];
-        Change::Acknowledge(Acknowledge { consumer: consumer.to_owned(), take_token: None, ranges })
+        Change::Acknowledge(Acknowledge { consumer: consumer.to_owned(), ranges })
     };
     let release = LeaseVerdict::Release { delay_ms: 0 };
     log.commands([Command::Upgrade, Command::Begin]);

@@ -168,6 +168,8 @@ impl Naive {
         let mut records = self.records;
         let mut ranges = Vec::new();
         let mut expected = Ok(0);
+        let is_unfinished = |offset: &usize| matches!(self.records[*offset].state, State::Unread | State::Pending);
+        let oldest = (self.start..RECORDS).find(is_unfinished).unwrap_or(RECORDS);
         let mut next = from;
         for (length, verdict) in of.iter().copied() {
             ranges.push(Acknowledgement { first: next as i64, last: (next + length - 1) as i64, verdict });
@@ -181,14 +183,14 @@ impl Naive {
                         RELEASE => record.release(true),
                         _ => record.state = end,
                     }
-                } else if offset >= self.start && !(is_final && record.state == end) {
+                } else if offset >= self.start && !(is_final && record.state == end && offset < oldest) {
                     expected = Err(StreamRefusal::NotHeld);
                 }
             }
             next += length;
         }
 
-        let acknowledge = Acknowledge { consumer: name.to_owned(), take_token: None, ranges };
+        let acknowledge = Acknowledge { consumer: name.to_owned(), ranges };
         assert_eq!(log.change(which, Change::Acknowledge(acknowledge)), expected);
         if expected.is_ok() {
             self.records = records;

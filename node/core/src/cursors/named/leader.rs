@@ -222,7 +222,7 @@ impl Cursors {
     async fn cursors_here(&self, handle: &Handle) -> Result<(Outcome, Vec<Bytes>)> {
         let views = handle.confirmed(|machine| {
             let stream = machine.stream();
-            stream.cursors().map(|(_, cursor)| cursor.view(stream, machine.stable_extent())).collect()
+            stream.cursors().map(|(_, cursor)| cursor.view(stream, extent_of(cursor, machine))).collect()
         });
         Ok((Outcome::Cursors(Report(views.await?)), Box::pin(self.reader_views(handle)).await?))
     }

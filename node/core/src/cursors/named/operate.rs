@@ -187,6 +187,12 @@ impl Cursors {
         dry_run: bool,
     ) -> Result<CursorMove, CursorError> {
         let before = self.existing(cursor).await?;
+        if before.rules.share.is_some() {
+            return Err(CursorError::Refused(format!(
+                "{} is a share group, whose members may hold records: move it with `flotilla group reset`",
+                cursor.name
+            )));
+        }
         let mut moved = CursorMove { unread_before: before.unread, ..self.plan_move(cursor, to).await? };
         if dry_run {
             return Ok(moved);

@@ -180,7 +180,8 @@ fn credit_after(
         if let Command::Change(of, Change::Acknowledge(acknowledge)) = command
             && *of == which
         {
-            for (range, verdict) in cursor.verdicts(acknowledge, now_ms, machine.extent()).unwrap_or_default() {
+            let verdicts = cursor.verdicts(acknowledge, now_ms, machine.stream(), machine.extent());
+            for (range, verdict) in verdicts.unwrap_or_default() {
                 if matches!(verdict, LeaseVerdict::Accept | LeaseVerdict::Reject) {
                     pending = pending.saturating_sub(range.count());
                 }

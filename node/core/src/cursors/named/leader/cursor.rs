@@ -246,11 +246,9 @@ impl Cursors {
 
 /// These calls would deliver, settle or set rules behind the back of a share group's members.
 fn is_closed_to_share_groups(call: &CursorCall) -> bool {
-    use CursorCall::{Configure, Pause, Pull, PullInLine, Settle, SettleGeneration, Skip};
-    matches!(
-        call,
-        Pull { .. } | PullInLine { .. } | Settle(_) | SettleGeneration { .. } | Skip(_) | Pause { .. } | Configure(_)
-    )
+    use CursorCall::{Claim, Configure, Pause, Pull, PullInLine, Seek, Settle, SettleGeneration, Skip};
+    matches!(call, Pull { .. } | PullInLine { .. } | Claim { .. } | Settle(_) | SettleGeneration { .. })
+        || matches!(call, Seek(_) | Skip(_) | Pause { .. } | Configure(_))
 }
 
 fn pending(cursor: &Cursor, query: &PendingQuery, now_ms: i64) -> Vec<stream::Pending> {

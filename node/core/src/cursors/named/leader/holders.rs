@@ -61,8 +61,7 @@ impl Handle {
             return Err(StreamRefusal::Invalid(AckSetRefusal::TooMany).into());
         }
 
-        // No gateway repeats this command, so it never follows its own request's take.
-        let acknowledge = Acknowledge { consumer: consumer.to_owned(), take_token: None, ranges };
+        let acknowledge = Acknowledge { consumer: consumer.to_owned(), ranges };
         self.of_named.turns.run(Command::Change(which, Change::Acknowledge(acknowledge))).await?;
         self.note_letters(which);
         Ok(())

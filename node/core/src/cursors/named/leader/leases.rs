@@ -113,7 +113,7 @@ fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterat
 }
 
 /// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
-/// neither do they reach a cursor without one. A cursor that gets aborted records leaves the markers to its takes.
+/// neither do they reach a cursor without one. For a cursor that gets aborted records, see `skip_markers`.
 pub(super) fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
     !cursor.filter().is_empty() || (machine.has_transactions() && Visible::of(cursor) == Visible::Committed)
 }
@@ -178,6 +178,29 @@ impl Cursors {
         }
     }
 
+    /// Skips the markers before the first unread record of a cursor that gets aborted records. Otherwise only a take
+    /// would, and a share group without members would lag for ever.
+    pub(super) async fn skip_markers(&self, handle: &Handle, which: CursorRef) -> Result<()> {
+        let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
+        let offsets: Vec<i64> = handle.named(which, |cursor, machine| {
+            let next = if Visible::of(cursor) == Visible::Uncommitted { machine.markers_end() } else { 0 };
+            let unread = cursor.unread(Extent { start: machine.log_start(), next });
+            let present = unread.flat_map(|(from, to)| machine.stream().present(from, to));
+            present.flat_map(|(from, to)| from..to).take(PAGE_MAX).collect()
+        })?;
+        let Some(&last) = offsets.last().filter(|_| offsets[0] >= filtered) else { return Ok(()) };
+
+        // The read ends with the first batch of records.
+        let located = self.stored_batches(Visible::Uncommitted, &handle.local, &offsets, 1).await;
+        let located = located.map_err(|_| CallError::Retry)?;
+        if !located.missing.is_empty() {
+            let markers = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
+            handle.of_named.turns.run(Command::Change(which, Change::Skip(markers))).await?;
+        }
+        handle.of_named.cache().filtered.insert(which, located.upto.min(last + 1));
+        Ok(())
+    }
+
     pub(super) async fn view_here(&self, handle: &Handle, which: CursorRef) -> Result<NamedCursorView> {
         // A client waits for as many messages as it is told of, so none that is too old may count.
         let _or_later = Box::pin(self.trim_by_age(handle)).await;
@@ -198,7 +221,7 @@ impl Cursors {
             _ => timeout(COUNT_TIMEOUT, counting).await.ok().and_then(Result::ok).unwrap_or(u64::MAX),
         };
         handle.named(which, |cursor, machine| {
-            let view = cursor.view(machine.stream(), machine.stable_extent());
+            let view = cursor.view(machine.stream(), extent_of(cursor, machine));
             NamedCursorView { unread: view.unread.min(passing_max), ..view }
         })
     }

@@ -219,7 +219,8 @@ impl Cursors {
         let until = Instant::now() + REST;
         cursors.sort_by_cached_key(|which| handle.of_named.cache().filtered.get(which).copied());
         for which in cursors {
-            if self.apply_filter(handle, which, wanted, until).await.is_err() {
+            let filtered = self.apply_filter(handle, which, wanted, until).await;
+            if filtered.is_err() || self.skip_markers(handle, which).await.is_err() {
                 pause = REST;
             }
         }

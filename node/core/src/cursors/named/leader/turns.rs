@@ -54,7 +54,11 @@ impl Cursors {
             if leads && !has_recalled {
                 has_recalled = Box::pin(self.recall(&handle)).await;
             }
-            if has_recalled && (stall < STALL_MIN || Box::pin(self.prolong(&handle, stall)).await) {
+            // A failure drops the jobs, and their consumers give their messages up.
+            if has_recalled && stall >= STALL_MIN {
+                has_recalled = Box::pin(self.prolong(&handle, stall)).await;
+            }
+            if has_recalled {
                 let began = Instant::now();
                 has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await;
                 stall = began.elapsed();
