@@ -17,7 +17,7 @@ use std::time::Duration;
 use model::controller::security::Resource;
 use model::coordinator::Code;
 use model::stream::{NamedCursorView, StreamRefusal};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit};
 use crate::base::{Base, Error, PartitionRef};
@@ -39,7 +39,7 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum ShareError {
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// `UnknownPartition`, `NotLeader` or `Timeout`. After the last two, a change may have been made.
+    /// `UnknownPartition`, `Unavailable`, `NotLeader` or `Timeout`. After the last two, a change may have been made.
     #[error(transparent)]
     Partition(#[from] Error),
     #[error("topic {0} is internal, so no share group can read it")]
@@ -85,8 +85,6 @@ struct Inner {
     groups: Groups,
     queues: Queues,
     last_session: AtomicU64,
-    /// When the controller last confirmed this node's image.
-    refreshed: tokio::sync::Mutex<Option<Instant>>,
     last_sweep: sweep::LastSweep,
     /// By group, the fetches that get nothing for a reason which no client is told.
     stalls: Throttle,
@@ -108,7 +106,6 @@ impl Shares {
             groups,
             queues,
             last_session: AtomicU64::new(0),
-            refreshed: tokio::sync::Mutex::default(),
             last_sweep: sweep::LastSweep::default(),
             stalls: Throttle::default(),
         }))

@@ -1,5 +1,5 @@
 //! Notes which nodes lead the partitions of the share groups, for the checkers that must tell a recall from a failure.
-//! Also notes a cursor that a fault has left without its group's configs. Only reads the nodes.
+//! Only reads the nodes.
 
 use std::mem;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use model::GroupId;
 use crate::cluster::View;
 use crate::history::History;
 use crate::history::shares::Leadership;
-use crate::plan::{PHOTOS, RESIZERS};
+use crate::plan::PHOTOS;
 
 #[derive(Default)]
 pub struct ShareLeaders {
@@ -35,7 +35,6 @@ impl ShareLeaders {
                 if !raft.knows_end() {
                     continue;
                 }
-                groups.has_stale_rules |= has_stale_rules(&raft) && !history.queues.troubles.none(at, at);
 
                 let term = raft.mark().term;
                 let new = Leadership { partition: index as i32, node: view.node, term, from: at, until: at };
@@ -49,12 +48,4 @@ impl ShareLeaders {
             }
         }
     }
-}
-
-/// One request sets all configs of the group, so one rule stands for all.
-fn has_stale_rules(raft: &raft::Group) -> bool {
-    let lacks_topic = raft.partition(|machine| {
-        machine.stream().cursor(RESIZERS).is_some_and(|(_, cursor)| cursor.rules().dead_letter_topic.is_none())
-    });
-    lacks_topic == Some(true)
 }

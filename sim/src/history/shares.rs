@@ -102,8 +102,6 @@ pub struct ShareGroups {
     pub reads_committed: bool,
     /// Whether the run has this workload, and its cluster has reached the level for it.
     pub is_played: bool,
-    /// Whether a fault has kept the group's configs from the leader that opened one of its cursors.
-    pub has_stale_rules: bool,
     pub jobs: BTreeMap<Place, Job>,
     pub leaderships: Vec<Leadership>,
     /// The group that lasts.

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{SharedHistory, admin, now};
 use crate::checker::shares_drain;
-use crate::history::shares::{DELIVERY_LIMIT, LOCK_TIMEOUT, Log, ShareGroups};
+use crate::history::shares::{DELIVERY_LIMIT, LOCK_TIMEOUT, Log};
 use crate::operator::RoomCalls;
 use crate::plan::{NODES, PHOTOS, RESIZERS, SPOILED, VISITORS, heal_time};
 use member::Member;
@@ -59,13 +59,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     if calls.has_level(Box::pin(first.wait_until_served())).await {
         writers.spawn_local(topics::transact(history.clone(), SmallRng::from_rng(&mut rng)));
         let left = (heal_time() + GOAL_TIMEOUT).saturating_sub(now());
-        let _judged_by_the_checkers = timeout(left, Box::pin(play(writers, calls, history.clone(), rng))).await;
-    }
-
-    let mut history = history.borrow_mut();
-    if history.groups.share_groups.has_stale_rules {
-        history.groups.share_groups = ShareGroups::default();
-        history.tell(now(), "the share group is not judged: a leader has opened its cursor with older configs");
+        let _judged_by_the_checkers = timeout(left, Box::pin(play(writers, calls, history, rng))).await;
     }
 }
 

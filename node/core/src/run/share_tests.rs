@@ -170,13 +170,39 @@ async fn a_reset_by_duration_begins_at_the_first_record_that_is_young_enough() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_a_controller_no_cursor_opens_and_an_open_one_goes_on() {
+    let scene = Scene::new().await;
+    let session = scene.started().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    scene.configure("share.auto.offset.reset", "earliest").await;
+    scene.append(JOBS).await;
+    scene.append(other).await;
+
+    let controller = scene.rooms.router.controller();
+    scene.rooms.router.set_controller(None);
+    let began = Instant::now();
+    assert_eq!(acquire(&session, other).await, []);
+    assert_eq!(acquire(&scene.session(), JOBS).await, [(0, 1)]);
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+
+    scene.rooms.router.set_controller(controller);
+    settle().await;
+    assert_eq!(acquire(&session, other).await, [(0, 1)]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_fetch_of_a_session_needs_the_coordinator() {
     let scene = Scene::new().await;
     let session = scene.started().await;
     scene.append(JOBS).await;
 
     scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    let late = scene.started().await;
+    settle().await;
     let began = Instant::now();
+    assert_eq!(acquire(&late, JOBS).await, []);
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Accept).await, Ok(()));
     assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());

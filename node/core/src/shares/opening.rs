@@ -1,13 +1,10 @@
 //! Opens a share group's cursor, and makes its rules of the group's configs.
 //! Invariant: a cursor is read before the coordinator is asked, so a late answer never replaces a newer group's cursor.
-use std::time::Duration;
-
 use model::config::share::OffsetReset;
 use model::controller::Image;
 use model::coordinator::Code;
 use model::coordinator::share::{ReadTopic, ShareChange, ShareSummary};
 use model::stream::{Leases, Rules, ShareRules, StreamRefusal};
-use tokio::time::{Instant, timeout};
 
 use super::{ShareError, Shares};
 use crate::access::{Permit, Read};
@@ -16,9 +13,6 @@ use crate::cursors::{CursorStart, NamedCursor, SeekTo, StreamError};
 
 /// How often an opening begins again because another has changed the cursor meanwhile.
 const ATTEMPTS_MAX: usize = 3;
-/// How long the controller's word holds that the image is up to date, and how long an opening waits for it.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where a group reads on.
 #[derive(Clone, Copy)]
@@ -86,8 +80,10 @@ impl Shares {
             Start::Resume | Start::At(_) => {}
         }
 
-        // A cluster without a controller still opens cursors, by the configs that this node knows.
-        let _or_as_known = timeout(REFRESH_TIMEOUT, self.refresh_image()).await;
+        // A start is final, and older configs could put it behind records that the group is meant to get.
+        if !self.confirm_configs().await {
+            return Err(Error::Unavailable("the controller does not confirm the group's configs".to_owned()).into());
+        }
         let from = CursorStart::Offset(match start {
             Start::Resume => self.first_offset(&cursor.name, &group, partition).await?,
             Start::At(offset) => offset,
@@ -134,7 +130,7 @@ impl Shares {
         // A node that has just started may have older configs than the cursor. They could unpin records, or let
         // messages die without their letters.
         if newer_rules().is_some()
-            && self.refresh_image().await
+            && self.confirm_configs().await
             && let Some((generation, rules)) = newer_rules()
         {
             self.cursors().replace_rules(cursor, generation, rules).await?;
@@ -142,12 +138,13 @@ impl Shares {
         Ok(())
     }
 
-    /// Returns whether the image was up to date a moment ago. Callers that come together share one command.
-    async fn refresh_image(&self) -> bool {
-        let mut refreshed = self.0.refreshed.lock().await;
-        if refreshed.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
-            *refreshed = self.0.queues.refresh_topology().await.ok().map(|()| Instant::now());
-        }
-        refreshed.is_some()
+    /// Returns whether the image has all configs that were set before the call. Waits for no election, since the other
+    /// partitions of a fetch would wait too.
+    async fn confirm_configs(&self) -> bool {
+        self.controller().is_some() && self.check_image_anew().await
+    }
+
+    pub(super) fn has_coordinator(&self, group: &str) -> bool {
+        self.0.groups.shard(group).is_some_and(|shard| self.leader(shard).node.is_some())
     }
 }

@@ -97,6 +97,8 @@ impl Member {
             Some(CursorState::Open { image_version: compared }) if compared == image_version => return true,
             Some(CursorState::Open { .. }) => {}
             Some(CursorState::Closed { retry_at }) if Instant::now() < retry_at => return false,
+            // Each further attempt would hold up the session's open cursors until its timeout.
+            Some(CursorState::Closed { .. }) if !self.shares.has_coordinator(&self.group) => return false,
             _ if !opens => return false,
             _ => {
                 if let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
