@@ -2,8 +2,10 @@
 //! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
 //! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
 //! one.
+use model::config::share::FROM_LEVEL5;
 use model::config::{self, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
 use model::controller::{Code, ConfigOp, ConfigResource, Error, OpKind};
+use model::level::Level;
 use model::limits::NAME_BYTES_MAX;
 
 use crate::cluster::Cluster;
@@ -16,17 +18,28 @@ const UNITS: [(&str, i64); 4] =
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
     has_level3: bool,
+    /// Below storage level 5, a program may do with that level's keys what it may do with unknown names.
+    is_lenient: bool,
     request_bytes_max: usize,
 }
 
 impl Cluster {
     /// The intake for the configs of one request.
     pub async fn config_intake(&self) -> ConfigIntake {
-        ConfigIntake { has_level3: self.has_level3().await, request_bytes_max: self.config.limits.request_bytes_max }
+        ConfigIntake {
+            has_level3: self.has_level3().await,
+            is_lenient: self.require(Level::V5).await.is_err(),
+            request_bytes_max: self.config.limits.request_bytes_max,
+        }
     }
 }
 
 impl ConfigIntake {
+    /// For a person, who is told of each value that cannot take effect.
+    pub(super) fn strict(self) -> Self {
+        Self { is_lenient: false, ..self }
+    }
+
     /// The name and the value to store.
     ///
     /// # Errors
@@ -36,8 +49,7 @@ impl ConfigIntake {
         let value = value.trim();
         let stored = match resource.key(name) {
             Some(key) => self.value(key, value),
-            // Kept as an unknown name, `log.retention.hours=8760` would let records go after a week.
-            None => misplaced(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
+            None => refusal(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
         };
         Ok((name.to_owned(), stored.map_err(|message| Error { code: Code::InvalidConfig, message })?))
     }
@@ -56,10 +68,13 @@ impl ConfigIntake {
 
     /// Whether a step deletes a key that the resource cannot have. Kafka takes that for no change.
     pub fn deletes_nothing(self, resource: &ConfigResource, op: &ConfigOp) -> bool {
-        if op.kind != OpKind::Delete || resource.key(config::kept_name(&op.key)).is_some() {
+        if op.kind != OpKind::Delete {
             return false;
         }
-        let may_be_stored = resource.is_broker() && self.has_level3 && misplaced(resource, &op.key, "").is_none();
+        if let Some(key) = resource.key(config::kept_name(&op.key)) {
+            return self.is_lenient && FROM_LEVEL5.contains(&key.name);
+        }
+        let may_be_stored = resource.is_broker() && self.has_level3 && refusal(resource, &op.key, "").is_none();
         !may_be_stored
     }
 
@@ -81,7 +96,10 @@ impl ConfigIntake {
             }
             _ if key.checked_from().is_some() => {
                 let value = if key.kind == Kind::Boolean { value.to_ascii_lowercase() } else { value.to_owned() };
-                key.check(&value).map(|()| value)
+                match key.check(&value) {
+                    Err(_) if self.is_lenient && key.checked_from() == Some(Level::V5) => Ok(config::HIDDEN.to_owned()),
+                    checked => checked.map(|()| value),
+                }
             }
             name if key.kind == Kind::Boolean || name == "group.consumer.migration.policy" => {
                 Ok(value.to_ascii_lowercase())
@@ -92,8 +110,15 @@ impl ConfigIntake {
     }
 }
 
-/// The refusal of a name that is a key in another unit of time, or a key of another kind of resource.
-fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+/// Kept as an unknown name, `log.retention.hours=8760` would let records go after a week. A name that resembles a
+/// broker key of level 5 is not refused, since programs of earlier releases may set and delete it.
+fn refusal(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+    let (meant, advice) = misplaced(resource, name, value)?;
+    (meant.checked_from() != Some(Level::V5)).then_some(advice)
+}
+
+/// For a key in another unit of time, or of another kind of resource: the key that is meant, and words that say so.
+fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<(&'static Key, String)> {
     let in_ms = UNITS.iter().find_map(|(unit, ms)| Some((format!("{}.ms", name.strip_suffix(unit)?), *ms)));
     let (meant, factor) = in_ms.unwrap_or_else(|| (name.replace("internal.segment.", "segment."), 1));
     let key = resource.key(&meant).or_else(|| {
@@ -106,13 +131,13 @@ fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<Strin
         Ok(number) => format!("{}={}", key.name, number.saturating_mul(factor)),
         Err(_) => key.name.to_owned(),
     };
-    Some(format!("Unknown {} config name: {name}; use {advice}", resource.kind()))
+    Some((key, format!("Unknown {} config name: {name}; use {advice}", resource.kind())))
 }
 
 /// Says that no broker key has this name, and which key a person probably means.
 pub fn unknown_setting(name: &str) -> String {
-    if let Some(refusal) = misplaced(&ConfigResource::Cluster, name, "") {
-        return refusal;
+    if let Some((_, advice)) = misplaced(&ConfigResource::Cluster, name, "") {
+        return advice;
     }
     let name: String = name.chars().take(NAME_BYTES_MAX).collect();
     let known = config::broker_keys().map(|key| config::kafka_name(key.name));
@@ -129,8 +154,26 @@ mod tests {
     #[test]
     fn a_codec_is_stored_as_set_from_level_3_on() {
         for (has_level3, set, stored) in [(false, "lz4", "producer"), (false, "zip", "zip"), (true, "lz4", "lz4")] {
-            let intake = ConfigIntake { has_level3, request_bytes_max: 1_000 };
+            let intake = ConfigIntake { has_level3, is_lenient: true, request_bytes_max: 1_000 };
             assert_eq!(intake.entry(&ConfigResource::Cluster, "compression.type", set).unwrap().1, stored);
         }
+    }
+
+    #[test]
+    fn below_level_5_a_program_may_treat_its_keys_as_unknown_names() {
+        let lenient = ConfigIntake { has_level3: true, is_lenient: true, request_bytes_max: 1_000 };
+        let (cluster, group) = (ConfigResource::Cluster, ConfigResource::Group("g".to_owned()));
+        let delete = |key: &str| ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None };
+
+        assert_eq!(lenient.entry(&cluster, "group.share.max.size", "20").unwrap().1, "20");
+        assert_eq!(lenient.entry(&cluster, "group.share.max.size", "2000").unwrap().1, config::HIDDEN);
+        assert!(lenient.strict().entry(&cluster, "group.share.max.size", "2000").is_err());
+        assert!(lenient.deletes_nothing(&group, &delete(config::share::DEAD_LETTER_TOPIC)));
+        assert!(!lenient.strict().deletes_nothing(&group, &delete(config::share::DEAD_LETTER_TOPIC)));
+
+        let of_groups = "share.delivery.count.limit";
+        assert_eq!(lenient.strict().entry(&cluster, of_groups, "3").unwrap().1, config::HIDDEN);
+        assert!(!lenient.strict().deletes_nothing(&cluster, &delete(of_groups)));
+        assert!(unknown_setting(of_groups).ends_with("use group.share.delivery.count.limit"));
     }
 }
