@@ -7,6 +7,7 @@ use crate::config::share::{
 };
 use crate::controller::Image;
 use crate::controller::features::SHARE_VERSION;
+use crate::ids::NodeId;
 use crate::stream::OrderedBy;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,14 @@ impl Image {
             ordered_by: value(ORDERED_BY).parse().ok(),
             pins: value(PINS) == "true",
         }
+    }
+
+    /// How long a silent member stays. A value that was stored below storage level 5, or a changed default, may not
+    /// outlast the time between two heartbeats, and would expel every member.
+    pub fn share_session_ms(&self, group: &str, coordinator: NodeId) -> i64 {
+        let number = |name: &str| self.group_value(group, name, Some(coordinator)).parse::<i64>().unwrap_or(0);
+        let (session, heartbeat) = (number("share.session.timeout.ms"), number("share.heartbeat.interval.ms"));
+        if session > heartbeat { session } else { 2 * heartbeat }
     }
 
     /// Whether a topic exists, and meets Kafka's two conditions for the dead letters of share groups (KIP-1191).

@@ -174,6 +174,7 @@ fn share_groups_get_their_keys_and_their_feature_at_level_5() {
         pins: true,
     };
     assert_eq!(image.share_settings("g"), expected);
+    assert_eq!(["g", "other"].map(|group| image.share_session_ms(group, NodeId(1))), [10_000, 45_000]);
     assert_eq!(image.share_settings("other").reset, OffsetReset::Latest);
     assert_eq!(["dlq.t", "dlq.u", "dlq.v"].map(|name| image.takes_share_letters(name)), [true, false, false]);
 }

@@ -53,9 +53,11 @@ impl Coordinator {
     /// The session timeout of a group's consumer-protocol members, or of a share group's members.
     pub(super) fn session_timeout(&self, group: &str) -> Duration {
         let is_share = self.read(|machine| machine.group(group).and_then(Group::share).is_some()) == Some(true);
-        let key = if is_share { "share.session.timeout.ms" } else { "consumer.session.timeout.ms" };
-        let image = self.context.image.borrow();
-        milliseconds(image.group_value(group, key, Some(self.context.node)).parse().unwrap_or(0))
+        let (image, node) = (self.context.image.borrow(), self.context.node);
+        if is_share {
+            return milliseconds(image.share_session_ms(group, node));
+        }
+        milliseconds(image.group_value(group, "consumer.session.timeout.ms", Some(node)).parse().unwrap_or(0))
     }
 
     /// Restarts all session and phase timers, and proposes this node's limits for the shard.
