@@ -34,7 +34,7 @@ pub struct Rules {
 /// The rules of a share group's cursor, besides its [`Leases`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareRules {
-    /// The Raft index at which the coordinator has created the group. It tells groups of one name apart.
+    /// The group's creation index, which tells groups of one name apart.
     pub group_index: u64,
     /// The records of open and aborted transactions are delivered too.
     pub reads_uncommitted: bool,

@@ -197,6 +197,11 @@ fn share_groups_leave_half_of_a_shard_to_others_and_read_so_many_topics() {
     let Some(Group { kind: Kind::Share(group), .. }) = shard.0.groups.get_mut("g") else { unreachable!() };
     group.state.0.topics = vec![ReadTopic { id: TopicId([255; 16]), partitions: i32::MAX }; SHARE_GROUP_TOPICS_MAX];
     assert_eq!(shard.record(TOPIC, 1), Err(Code::GroupMaxSizeReached));
+
+    let index = shard.change(ShareChange::Create).unwrap().index;
+    assert_eq!(shard.apply(Command::DeleteGroup("g".to_owned())), OK);
+    shard.change(ShareChange::EndDeletion { index }).unwrap();
+    assert!(shard.change_at(NOW, "second", ShareChange::Create).is_ok(), "a deletion frees the place");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use node_core::access::Read;
+use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequestPartition as AskedPartition, AlterShareGroupOffsetsResponsePartition as Partition,
     AlterShareGroupOffsetsResponseTopic as Topic,
@@ -25,6 +26,10 @@ pub(crate) async fn answer(call: Call, request: AlterShareGroupOffsetsRequest) -
 }
 
 async fn alter(call: &Call, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<Topic>, KafkaError> {
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+
     let mut ids = Vec::new();
     let mut offsets = BTreeMap::new();
     for topic in &request.topics {

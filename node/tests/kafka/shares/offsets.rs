@@ -37,6 +37,8 @@ async fn the_start_is_the_first_unfinished_record_and_the_lag_counts_all_such() 
 async fn a_new_start_needs_an_empty_group_and_forgets_all_deliveries() {
     let mut queue = Queue::start(1, &[]).await;
     queue.write(0, 4).await;
+    let nameless = wire::kafka::messages::AlterShareGroupOffsetsRequest::default();
+    assert_eq!(error(queue.admin.call(0, &nameless).await.error_code), ErrorCode::InvalidGroupId);
     assert_eq!(alter_offset(&mut queue.admin, 0, 2).await, OK, "the group is created");
     assert_eq!(alter_offset(&mut queue.admin, 9, 2).await, ErrorCode::UnknownTopicOrPartition);
     let mut ann = queue.join("ann").await;
