@@ -30,7 +30,7 @@ use crate::throttle::Throttle;
 
 pub use fetch::{AcquireLimit, PartitionRequest, PartitionResponse, ShareFetch, ShareHandover};
 pub use offsets::ShareOffset;
-pub use session::ShareSession;
+pub use session::{SessionEnd, ShareSession};
 
 /// How long a request waits for the leader of one partition, and for the coordinator on its behalf.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,6 +16,8 @@ pub enum Error {
     /// A transfer took longer than a live peer needs.
     #[error("the peer is too slow: {bytes} bytes not moved in time")]
     Slow { bytes: usize },
+    #[error("the peer has sent no request for too long")]
+    Idle,
     /// The protocol has no response that could carry this error.
     #[error("{0}")]
     Refused(&'static str),
@@ -30,7 +32,7 @@ impl Error {
         match self {
             Self::Wire(_) | Self::Refused(_) => true,
             Self::Access(refusal) => *refusal != AccessError::Unsure,
-            Self::Io(_) | Self::Slow { .. } => false,
+            Self::Io(_) | Self::Slow { .. } | Self::Idle => false,
         }
     }
 }

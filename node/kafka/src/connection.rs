@@ -11,6 +11,7 @@ use node_core::cluster::RegisteredConnection;
 use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::metrics::ApiLabel;
 use node_core::seams::{Stop, Stream};
+use node_core::shares::SessionEnd;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -109,8 +110,14 @@ pub async fn serve(
     client: Arc<Client>,
     stop: Stop,
 ) {
-    let _until_the_end = shared.share_sessions.of_connection(client.connection);
-    let Err(error) = converse(stream, registered, &shared, &client, &stop).await else { return };
+    let mut sessions = shared.share_sessions.of_connection(client.connection);
+    let ended = converse(stream, registered, &shared, &client, &stop).await;
+    // In every other case the node has chosen to close, as it has when it drops this future.
+    if matches!(ended, Ok(()) | Err(Error::Io(_) | Error::Slow { .. })) && !stop.is_stopped() {
+        sessions.ended_by = SessionEnd::Client;
+    }
+
+    let Some(error) = ended.err().filter(|error| !matches!(error, Error::Idle)) else { return };
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
     tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
 }
@@ -262,7 +269,8 @@ async fn read_head(reader: &mut BufReader<ReadHalf<Stream>>) -> Result<Option<[u
         return Ok(Some(head));
     }
     match timeout(IDLE, reader.fill_buf()).await {
-        Ok(Ok([])) | Err(_) => return Ok(None),
+        Err(_elapsed) => return Err(Error::Idle),
+        Ok(Ok([])) => return Ok(None),
         Ok(Ok(_)) => {}
         Ok(Err(error)) => return Err(error.into()),
     }

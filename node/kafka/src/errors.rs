@@ -64,7 +64,7 @@ impl From<InvalidBatch> for KafkaError {
 
 pub(super) fn forbidden_code(forbidden: &Forbidden) -> ErrorCode {
     match forbidden.kind() {
-        Kind::Topic => ErrorCode::TopicAuthorizationFailed,
+        Kind::Topic | Kind::TopicOfQueue => ErrorCode::TopicAuthorizationFailed,
         Kind::Group => ErrorCode::GroupAuthorizationFailed,
         Kind::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         _ => ErrorCode::ClusterAuthorizationFailed,

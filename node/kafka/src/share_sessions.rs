@@ -1,10 +1,10 @@
 //! The share sessions of a node (KIP-932): for each group and member an epoch, and the partitions that it fetches.
-//! Bounded in sessions and in partitions. Invariant: a session ends with the connection that has opened it.
+//! Bounded in sessions and in partitions. Invariant: a session ends with the connection of its last fetch.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use node_core::base::PartitionRef;
-use node_core::shares::{ShareSession, Shares};
+use node_core::shares::{SessionEnd, ShareSession, Shares};
 use parking_lot::Mutex;
 use wire::kafka::ErrorCode;
 
@@ -59,15 +59,16 @@ pub struct SessionStep {
 impl Drop for SessionStep {
     fn drop(&mut self) {
         if self.is_last {
-            self.session.end();
+            self.session.end(SessionEnd::Client);
         }
     }
 }
 
-/// Dropping it ends the sessions that a connection has opened.
+/// Dropping it ends the sessions of a connection.
 pub struct ConnectionSessions<'a> {
     sessions: &'a ShareSessions,
     connection: u64,
+    pub ended_by: SessionEnd,
 }
 
 impl Drop for ConnectionSessions<'_> {
@@ -76,14 +77,14 @@ impl Drop for ConnectionSessions<'_> {
         let own = table.entries.iter().filter(|(_, entry)| entry.connection == self.connection);
         let own: Vec<SessionKey> = own.map(|(key, _)| key.clone()).collect();
         for key in own {
-            table.end(&key);
+            table.end(&key, self.ended_by);
         }
     }
 }
 
 impl ShareSessions {
     pub fn of_connection(&self, connection: u64) -> ConnectionSessions<'_> {
-        ConnectionSessions { sessions: self, connection }
+        ConnectionSessions { sessions: self, connection, ended_by: SessionEnd::Node }
     }
 
     /// Takes a ShareFetch.
@@ -98,10 +99,13 @@ impl ShareSessions {
         let mut table = self.0.lock();
         if epoch == EPOCH_NEW {
             table.open(shares, connection, key)?;
+        } else if table.entries.get(key).is_some_and(|entry| connection < entry.connection) {
+            // A late request on a connection that the member has given up belongs to an earlier session.
+            return Err(ErrorCode::ShareSessionNotFound);
         }
         let mut step = table.step(key, epoch)?;
         if !step.is_last {
-            step.fetched = table.change(key, changes)?;
+            step.fetched = table.change(connection, key, changes)?;
         }
         Ok(step)
     }
@@ -123,7 +127,7 @@ impl Table {
             Some(old) if old.connection == connection => old.session,
             old => {
                 if let Some(old) = old {
-                    old.session.end();
+                    old.session.end(SessionEnd::Client);
                 }
                 if self.entries.len() >= SESSIONS_MAX {
                     return Err(ErrorCode::ShareSessionLimitReached);
@@ -150,8 +154,14 @@ impl Table {
     }
 
     /// Returns the session's partitions, in the order of this fetch.
-    fn change(&mut self, key: &SessionKey, changes: PartitionChanges) -> Result<Vec<PartitionRef>, ErrorCode> {
+    fn change(
+        &mut self,
+        connection: u64,
+        key: &SessionKey,
+        changes: PartitionChanges,
+    ) -> Result<Vec<PartitionRef>, ErrorCode> {
         let entry = self.entries.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
+        entry.connection = connection;
         self.partitions -= entry.partitions.len();
         entry.partitions.extend(changes.added);
         for partition in &changes.forgotten {
@@ -159,7 +169,7 @@ impl Table {
         }
         self.partitions += entry.partitions.len();
         if self.partitions > PARTITIONS_MAX {
-            self.end(key);
+            self.end(key, SessionEnd::Node);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
 
@@ -175,9 +185,9 @@ impl Table {
         Some(entry)
     }
 
-    fn end(&mut self, key: &SessionKey) {
+    fn end(&mut self, key: &SessionKey, by: SessionEnd) {
         if let Some(entry) = self.remove(key) {
-            entry.session.end();
+            entry.session.end(by);
         }
     }
 }

@@ -2,6 +2,7 @@
 mod deletion_tests;
 mod letter_tests;
 
+use futures::FutureExt;
 use model::controller::security::{ANY, Acl, Authorization, Kind, Operation, SecurityChange, USER_TYPE, UserChange};
 use model::controller::{
     Command as Control, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, IncrementalAlterConfigs,
@@ -20,7 +21,9 @@ use crate::access::{Caller, Permit, Principal};
 use crate::base::PartitionRef;
 use crate::cursors::{CursorStart, NamedCursor, StreamHandle};
 use crate::log::AppendRequest;
-use crate::shares::{AcquireLimit, PartitionRequest, PartitionResponse, ShareError, ShareOffset, ShareSession};
+use crate::shares::{
+    AcquireLimit, PartitionRequest, PartitionResponse, SessionEnd, ShareError, ShareOffset, ShareSession,
+};
 
 const GROUP: &str = "workers";
 const JOBS: PartitionRef = PartitionRef { topic: TopicId([7; 16]), index: PartitionIndex(0) };
@@ -184,6 +187,22 @@ async fn only_the_first_fetch_of_a_session_needs_the_coordinator() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_gives_up_on_a_late_fetch_uses_up_no_delivery() {
+    let scene = Scene::new().await;
+    let session = scene.started().await;
+    scene.append(JOBS).await;
+    assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
+
+    let caller = Caller::owner();
+    assert!(session.fetch(&caller, fetched(JOBS)).acquire(LIMIT).now_or_never().is_none());
+    sleep(Duration::from_secs(5)).await;
+    session.end(SessionEnd::Client);
+    settle().await;
+    assert_eq!(acquire(&scene.session(), JOBS).await, [(0, 1)]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_session_counts_only_its_own_sent_records() {
     let scene = Scene::new().await;
     let old = scene.started().await;
@@ -199,7 +218,7 @@ async fn the_end_of_a_session_counts_only_its_own_sent_records() {
     let mut unsent = old.fetch(&caller, fetched(JOBS));
     unsent.acquire(LIMIT).await;
     assert!(unsent.is_due());
-    old.end();
+    old.end(SessionEnd::Client);
     drop(unsent);
     settle().await;
 
@@ -219,7 +238,7 @@ async fn a_changed_config_reaches_the_next_request_and_an_idle_cursor() {
     scene.configure("share.renew.acknowledge.enable", "false").await;
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Renew).await, Err(ShareError::NotHeld));
 
-    session.end();
+    session.end(SessionEnd::Client);
     scene.configure("flotilla.pins", "true").await;
     settle().await;
     assert!(scene.view().await.unwrap().rules.pins);

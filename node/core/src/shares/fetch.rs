@@ -96,6 +96,7 @@ impl ShareFetch<'_> {
         let (member, caller) = (self.member, self.caller);
         let access = member.shares.access();
         self.changes = access.changes();
+        member.begin_attempt();
         if limit.records == 0 {
             self.parts.iter_mut().for_each(|part| part.is_fetched = false);
         }
@@ -122,6 +123,8 @@ impl ShareFetch<'_> {
                 left.bytes = left.bytes.saturating_sub(acquired.batches.iter().map(|batch| batch.bytes.len()).sum());
             }
         }
+
+        member.end_attempt();
 
         // A commit takes time, in which the session or a right may have ended.
         if member.ended.initialized() || access.changes() != self.changes {

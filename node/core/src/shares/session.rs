@@ -17,6 +17,16 @@ use crate::cursors::NamedCursor;
 
 /// How long a session leaves a partition alone whose cursor it could not open.
 const REOPEN_DELAY: Duration = Duration::from_millis(500);
+/// A client may give up its connection because an attempt takes this long: franz-go does so after 5 s.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Who has ended a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionEnd {
+    /// It has closed the session, or lost its connection. That uses up a delivery of the records that it holds.
+    Client,
+    Node,
+}
 
 /// Dropping a session without [`Self::end`] releases nothing.
 pub struct ShareSession {
@@ -29,7 +39,9 @@ pub(super) struct Member {
     pub(super) shares: Shares,
     pub(super) group: String,
     pub(super) consumer: String,
-    pub(super) ended: SetOnce<()>,
+    pub(super) ended: SetOnce<SessionEnd>,
+    /// When the last attempt is late, unless it has ended before then.
+    late_from: Mutex<Option<Instant>>,
     cursors: Mutex<BTreeMap<PartitionRef, CursorState>>,
 }
 
@@ -57,6 +69,7 @@ impl Shares {
             group: group.to_owned(),
             consumer: format!("{member}/{number}"),
             ended: SetOnce::new(),
+            late_from: Mutex::default(),
             cursors: Mutex::default(),
         });
         ShareSession { holder: Mutex::new(Some(Arc::new(Holder(member.clone())))), member }
@@ -64,10 +77,9 @@ impl Shares {
 }
 
 impl ShareSession {
-    /// Releases the session's records, which uses up their delivery unless this node is stopping. A fetch that still
-    /// runs ends without records.
-    pub fn end(&self) {
-        let _or_again = self.member.ended.set(());
+    /// Releases the session's records. A fetch that still runs ends without records.
+    pub fn end(&self, by: SessionEnd) {
+        let _or_again = self.member.ended.set(by);
         let holder = self.holder.lock().take();
         drop(holder);
     }
@@ -112,6 +124,14 @@ impl Member {
         true
     }
 
+    pub(super) fn begin_attempt(&self) {
+        *self.late_from.lock() = Some(Instant::now() + ATTEMPT_TIMEOUT);
+    }
+
+    pub(super) fn end_attempt(&self) {
+        self.late_from.lock().take_if(|from| Instant::now() < *from);
+    }
+
     pub(super) fn note_closed(&self, partition: PartitionRef, delay: Duration) {
         self.cursors.lock().insert(partition, CursorState::Closed { retry_at: Instant::now() + delay });
     }
@@ -135,14 +155,21 @@ impl Member {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        let Member { shares, group, consumer, ended, cursors } = &*self.0;
+        let Member { shares, group, consumer, ended, late_from, cursors } = &*self.0;
         // The next leader recalls the records of a node that stops.
         if !ended.initialized() || shares.is_stopping() {
             return;
         }
+
+        let is_late = late_from.lock().is_some_and(|from| Instant::now() >= from);
+        let is_own_fault = is_late || ended.get() == Some(&SessionEnd::Node);
         let partitions: Vec<PartitionRef> = cursors.lock().keys().copied().collect();
         for cursor in partitions.into_iter().filter_map(|partition| shares.cursor_in(group, partition).ok()) {
-            drop(shares.cursors().dismiss(&Permit::node(cursor), consumer));
+            let cursor = Permit::node(cursor);
+            if is_own_fault {
+                shares.cursors().give_back_held(&cursor, consumer);
+            }
+            drop(shares.cursors().dismiss(&cursor, consumer));
         }
     }
 }

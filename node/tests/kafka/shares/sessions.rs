@@ -1,5 +1,6 @@
 //! Share sessions: their epochs, partitions and bound, and what their end does to the records that they hold.
 use model::PartitionIndex;
+use model::controller::security::SecurityChange;
 use node::access::Permit;
 use node::cursors::StreamHandle;
 use wire::kafka::ErrorCode::{
@@ -9,7 +10,9 @@ use wire::kafka::messages::ShareFetchRequest;
 use wire::kafka::messages::share_fetch::ForgottenTopic;
 
 use super::clients::{ACCEPT, EARLIEST, Member, OK, Queue, acquired, delivered, describe};
+use crate::kafka::acls::client_of;
 use crate::kafka::fetch::TOPIC;
+use crate::kafka::login::secure;
 use crate::kafka::transactions::clients::{GROUP, error};
 use crate::support::node::until;
 
@@ -84,6 +87,26 @@ async fn each_end_of_a_session_uses_up_a_delivery() {
 }
 
 #[tokio::test]
+async fn a_connection_that_the_node_closes_uses_up_no_delivery() {
+    let mut queue = Queue::start(1, &[EARLIEST]).await;
+    let mut ann = queue.join("ann").await;
+    ann.client = client_of(&queue.node, "ann", None).await;
+    for offset in 0..2 {
+        queue.write(0, 1).await;
+        assert_eq!(ann.take().await, [(offset, 1)]);
+    }
+
+    secure(&queue.node, SecurityChange::RemoveUser("ann".to_owned())).await;
+    let mut bob = queue.join("bob").await;
+    let mut taken = bob.take().await;
+    if taken.len() < 2 {
+        taken.extend(bob.take().await);
+    }
+    taken.sort_unstable();
+    assert_eq!(taken, delivered(0..2, 1));
+}
+
+#[tokio::test]
 async fn a_closed_connection_acknowledges_but_takes_nothing() {
     let mut queue = Queue::start(1, &[EARLIEST]).await;
     queue.write(0, 1).await;
@@ -111,6 +134,10 @@ async fn the_end_of_an_old_connection_leaves_the_members_new_session_alone() {
     let mut new = Member::new(queue.node.client().await, "ann", queue.topic);
     assert_eq!(new.take().await, [(0, 2)]);
 
+    for late in [1, -1] {
+        old.epoch = late;
+        assert_eq!(error(old.fetch_with(|_| {}).await.error_code), ShareSessionNotFound, "epoch {late}");
+    }
     drop(old);
     assert!(acquired(&new.fetch_with(|request| request.max_wait_ms = 200).await).is_empty());
     assert_eq!(new.acknowledge(0..1, &[ACCEPT]).await, OK);

@@ -92,6 +92,13 @@ impl Cursors {
         Ok((handle, which))
     }
 
+    /// Makes the messages due, uncounted, whose lease the consumer still has. Queued before the call returns.
+    pub fn give_back_held(&self, cursor: &Permit<Read, NamedCursor>, consumer: &str) {
+        if let Ok((handle, which)) = self.led_share(cursor) {
+            handle.give_back_held(which, consumer, self.clock().wall_ms());
+        }
+    }
+
     /// Makes the consumer's messages due, each with its delivery counted, and removes the consumer. The dismissal is
     /// queued before the call returns, and the future only waits for its commit.
     pub fn dismiss(

@@ -1,5 +1,6 @@
 //! Serves the consumers of share groups, who hold their messages only for as long as this leader leads.
 //! Invariant: the loop of turns recalls what earlier consumers hold before it proposes anything else.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,7 +9,7 @@ use futures::future::{BoxFuture, ready};
 use model::cursor::ackset::AckSetRefusal;
 use model::named::Named;
 use model::partition::PartitionMachine;
-use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, StreamRefusal, Unsent};
+use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, Id, StreamRefusal, Unsent};
 
 use super::Result;
 use super::jobs::Taken;
@@ -71,6 +72,17 @@ impl Handle {
     /// Queues the command at once, so that no later dismissal counts these deliveries.
     pub(in crate::cursors) fn give_back(&self, which: CursorRef, unsent: Unsent) {
         let _or_recalled = self.of_named.turns.queue(Command::Change(which, Change::GiveBack(Named(unsent))));
+    }
+
+    pub(in crate::cursors) fn give_back_held(&self, which: CursorRef, consumer: &str, now_ms: i64) {
+        let tokens = self.named(which, |cursor, _| {
+            let owners = cursor.owners(Some(consumer), Id::ZERO).map(|(_, owner)| owner);
+            let held = owners.filter(|owner| cursor.lease(owner.offset).is_some_and(|lease| now_ms < lease.due_ms));
+            held.map(|owner| owner.token).collect::<BTreeSet<u64>>()
+        });
+        for token in tokens.unwrap_or_default() {
+            self.give_back(which, Unsent { token, from: 0 });
+        }
     }
 
     /// Writes nothing for a consumer that owns nothing.
