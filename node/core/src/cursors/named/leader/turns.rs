@@ -24,6 +24,8 @@ use crate::peer::streams::CallError;
 const STALL_MIN: Duration = Duration::from_millis(200);
 /// A gateway whose answer is lost asks again within this time.
 const STALL_MAX: Duration = Duration::from_secs(5);
+/// How often a turn that waits for the leader's lease looks at it.
+const LEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Cursors {
     /// Never returns. A job that is dropped tells its caller to ask again.
@@ -35,12 +37,19 @@ impl Cursors {
         let mut windows = Windows::default();
         let mut has_recalled = false;
         loop {
+            // A leader without a quorum refuses acknowledgements before they become jobs, so the loop must see that
+            // break by itself, also within one term.
+            let has_holders = has_recalled && handle.machine(recalls).is_ok_and(|commands| !commands.is_empty());
             let jobs = tokio::select! {
                 biased;
                 jobs = handle.of_named.turns.next() => jobs,
-                Ok(()) = status.changed(), if !windows.is_empty() => Vec::new(),
+                Ok(()) = status.changed(), if has_holders || !windows.is_empty() => Vec::new(),
                 () = sleep(UNUSED), if !windows.is_empty() => Vec::new(),
             };
+            // After a short silence of the quorum, a refused entry would cost all holders their messages.
+            while has_holders && raft.knows_end() && raft.can_propose() && !raft.has_lease() {
+                sleep(LEASE_INTERVAL).await;
+            }
             windows.drop_unused();
             let leads = raft.knows_end();
             let before = std::mem::replace(&mut term, status.borrow().term);
