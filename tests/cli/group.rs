@@ -54,6 +54,13 @@ fn a_group_is_reset_described_and_removed() {
     assert!(
         refused(&["reset", "readers", "--topic", "orders", "-p", "7", "--to", "latest"]).contains("no partition 7")
     );
+    assert_eq!(group(&["alter", "readers", "--set", "consumer.session.timeout.ms=1m"])["result"], "altered");
+    let too_rare = ["alter", "readers", "--set", "consumer.heartbeat.interval.ms=2m"];
+    assert!(refused(&too_rare).contains("consumer.session.timeout.ms (60000) must be greater"));
+    group(&["alter", "readers", "--unset", "consumer.session.timeout.ms"]);
+    assert!(refused(&too_rare).contains("(45000)"));
+    assert!(refused(&["alter", "readers", "--unset", "session"]).contains("a group has no config session"));
+    assert!(refused(&["alter", "readers"]).contains("nothing to change"));
     assert!(refused(&["rebalance", "a/b"]).contains("there is no such group"));
     assert!(refused(&["rebalance", "readers"]).contains("the group has no members"));
     assert!(refused(&["remove", "readers", "nobody"]).contains("UNKNOWN_MEMBER_ID"));

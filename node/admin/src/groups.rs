@@ -1,9 +1,11 @@
-//! Consumer groups: members, lag, resets, deletion and forced rebalances.
+//! Consumer groups: members, lag, configs, resets, deletion and forced rebalances.
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use model::controller::ConfigResource;
 use node_core::access::{Caller, Delete, GroupName, Read};
 use node_core::base::Gathered;
+use node_core::cluster::SettingChanged;
 use node_core::config::units::Whence;
 use node_core::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
 use node_core::rooms::Rooms;
@@ -12,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::nodes::Trial;
 use super::problem::{InBody, InPath, Problem};
-use super::topics;
+use super::topics::{self, TopicConfigsChange};
 use crate::gathered::GatheredJson;
 
 /// Where a group reads next.
@@ -71,6 +73,20 @@ pub async fn rebalance(
 ) -> Result<Json<Rebalanced>, Problem> {
     let group = rooms.access.authorize(&caller, Read, GroupName(&group))?;
     Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
+}
+
+/// Changes configs of a group, which need not exist
+#[utoipa::path(post, path = "/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path, description = "The group's id")),
+    request_body = TopicConfigsChange,
+    responses((status = 200, description = "The configs whose value changed", body = Vec<SettingChanged>),
+        (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+pub async fn change_group_configs(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(group): InPath<String>,
+    InBody(change): InBody<TopicConfigsChange>,
+) -> Result<Json<Vec<SettingChanged>>, Problem> {
+    change.apply(&rooms, &caller, ConfigResource::Group(group)).await
 }
 
 /// Resets the committed offsets of a consumer group without members

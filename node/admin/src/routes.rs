@@ -152,6 +152,7 @@ fn operating() -> Group {
         .routes(routes!(configs::change))
         .routes(routes!(configs::change_features))
         .routes(routes!(groups::delete_group))
+        .routes(routes!(groups::change_group_configs))
         .routes(routes!(groups::reset_group))
         .routes(routes!(groups::rebalance))
         .routes(routes!(transactions::abort_transaction))

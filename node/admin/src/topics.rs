@@ -56,7 +56,7 @@ pub struct TopicConfig {
     set: bool,
 }
 
-/// A change of a topic's configs. Either all keys change or none does.
+/// A change of a topic's or a group's configs. Either all keys change or none does.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TopicConfigsChange {
@@ -66,6 +66,18 @@ pub struct TopicConfigsChange {
     unset: Vec<String>,
     /// If true, the change is checked and reported but not made.
     dry_run: bool,
+}
+
+impl TopicConfigsChange {
+    pub async fn apply(
+        self,
+        rooms: &Rooms,
+        caller: &Caller,
+        resource: ConfigResource,
+    ) -> Result<Json<Vec<SettingChanged>>, Problem> {
+        let set = without_units(self.set)?;
+        Ok(Json(rooms.cluster.change_configs(caller, resource, set, self.unset, self.dry_run).await?))
+    }
 }
 
 pub fn find(rooms: &Rooms, name: &str) -> Result<Arc<Topic>, Problem> {
@@ -139,8 +151,5 @@ pub async fn change_topic_configs(
     InPath(topic): InPath<String>,
     InBody(change): InBody<TopicConfigsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    let set = without_units(change.set)?;
-    Ok(Json(
-        rooms.cluster.change_configs(&caller, ConfigResource::Topic(topic), set, change.unset, change.dry_run).await?,
-    ))
+    change.apply(&rooms, &caller, ConfigResource::Topic(topic)).await
 }

@@ -1,4 +1,4 @@
-//! `flotilla group`: shows the members, assignments and lag of consumer groups and share groups, and resets them.
+//! `flotilla group`: shows the members, assignments and lag of consumer groups and share groups, and changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use model::config::{self, GROUP_KEYS};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::{
@@ -13,9 +14,10 @@ use node_core::groups::{
 };
 
 use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
+use super::quantity::{argument, kafka_settings};
 use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, cursor, get, post, segment};
-use crate::client::Client;
+use crate::client::{Client, ConfigChange};
 use crate::client_of;
 
 #[derive(Debug, Args)]
@@ -41,6 +43,11 @@ enum Verb {
         /// Group id
         group: String,
     },
+    /// Change a group's configs, also before the group exists
+    #[command(after_help = "Examples:
+  flotilla group alter mailers --set share.auto.offset.reset=earliest
+  flotilla group alter mailers --unset share.record.lock.duration.ms")]
+    Alter(Alter),
     /// Reset the committed offsets of a group without members
     #[command(
         alias = "seek",
@@ -68,6 +75,19 @@ enum Verb {
         #[arg(required = true)]
         groups: Vec<String>,
     },
+}
+
+#[derive(Debug, Args)]
+struct Alter {
+    /// Group id
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: String,
+    /// Set a group config; times may have units
+    #[arg(long, short = 'c', alias = "config", value_name = "KEY=VALUE", value_parser = argument)]
+    set: Vec<(String, String)>,
+    /// Reset a group config to its default
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -107,6 +127,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     match options.verb {
         Verb::Ls => return ls(admin, format).await,
         Verb::Describe { group } => describe(admin, format, &one(admin, &group).await?.into()).await?,
+        Verb::Alter(wanted) => alter(&client, format, wanted).await?,
         Verb::Reset(reset) => self::reset(&client, format, reset).await?,
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
         Verb::Remove { group, member } => {
@@ -126,6 +147,20 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {
+    let Alter { group, set, unset } = wanted;
+    anyhow::ensure!(!set.is_empty() || !unset.is_empty(), "nothing to change: give --set or --unset");
+    // Kafka's protocol takes any key for a reset.
+    for key in unset.iter().filter(|key| config::find(GROUP_KEYS, key).is_none()) {
+        warn(format!("a group has no config {key}"));
+    }
+
+    let sets = kafka_settings(set)?.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
+    let changes: Vec<ConfigChange> = sets.chain(unset.into_iter().map(ConfigChange::Unset)).collect();
+    client.alter_group(&group, &changes).await?;
+    print(format, &serde_json::json!({ "group": group, "result": "altered" }), |_| format!("altered {group}\n"))
 }
 
 /// Refuses a group with members. Returns whether it is a share group.

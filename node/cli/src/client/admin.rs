@@ -1,4 +1,4 @@
-//! Topic administration over the Kafka protocol.
+//! Administration of topics and configs over the Kafka protocol.
 
 use std::collections::BTreeMap;
 
@@ -22,9 +22,10 @@ use super::{Client, Error, text};
 const TIMEOUT_MS: i32 = 15_000;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 const KINDS_PER_REQUEST: usize = 1_000;
 
-/// One change of a topic's configuration.
+/// One change of a topic's or a group's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
     /// Sets a key.
@@ -163,6 +164,15 @@ impl Client {
 
     /// Changes a topic's configuration.
     pub async fn alter_topic(&self, name: &str, changes: &[ConfigChange]) -> Result<(), Error> {
+        self.alter_configs(TOPIC, name, changes).await
+    }
+
+    /// Changes the configuration of a group, which need not exist.
+    pub async fn alter_group(&self, name: &str, changes: &[ConfigChange]) -> Result<(), Error> {
+        self.alter_configs(GROUP, name, changes).await
+    }
+
+    async fn alter_configs(&self, resource_type: i8, name: &str, changes: &[ConfigChange]) -> Result<(), Error> {
         let change = |change: &ConfigChange| match change {
             ConfigChange::Set(name, value) => AlterableConfig {
                 name: text(name),
@@ -175,7 +185,7 @@ impl Client {
             }
         };
         let resource = AlterConfigsResource {
-            resource_type: TOPIC,
+            resource_type,
             resource_name: text(name),
             configs: changes.iter().map(change).collect(),
             ..Default::default()

@@ -224,7 +224,7 @@ impl Cursors {
     ) -> Result<BTreeMap<String, String>, CursorError> {
         if self.existing(cursor).await?.rules.share.is_some() {
             return Err(CursorError::Refused(format!(
-                "{} is a share group, whose rules come from its configs: change those with Kafka's tools",
+                "{} is a share group, whose rules come from its configs: change those with `flotilla group alter`",
                 cursor.name
             )));
         }
