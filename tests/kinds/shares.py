@@ -168,6 +168,25 @@ def check_blocked(clients: Clients) -> None:
         assert findings() == []
 
 
+def check_stuck_letters() -> None:
+    def bounds() -> list[str]:
+        return [it["reached"]["bound"] for it in http("GET", "/v1/findings") if it["kind"] == "bound_reached"]
+
+    flotilla("topic", "create", "mail", "-p", "1")
+    produce("mail", 0, 1)
+    flotilla("group", "alter", "senders", "--set", "errors.deadletterqueue.topic.name=dlq.mail")
+    with closing(Member("senders", "mail")) as member:
+        member.start_at(0)
+        assert member.take() == [0] and bounds() == []
+        member.acknowledge(REJECT, 0, 0)
+    shows("the bounds", bounds, ["letters"])
+
+    flotilla("topic", "create", "dlq.mail", "-p", "1")
+    assert bounds() == ["letters"]
+    flotilla("topic", "alter", "dlq.mail", "--set", "errors.deadletterqueue.group.enable=true")
+    shows("the bounds", bounds, [])
+
+
 def main() -> None:
     with started(WORK / "cluster") as clients:
         flotilla("cluster", "streams", "on")
@@ -182,6 +201,7 @@ def main() -> None:
             check_operated(member)
         check_no_interest(clients)
         check_blocked(clients)
+        check_stuck_letters()
 
         flotilla("group", "rm", "readers")
         flotilla("restore", BACKUP, "--topic", "jobs", "--as", "copy")

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::controller::Image;
 use model::controller::topology::LogKind;
 use model::cursor::ackset::keys::HotLine;
 use model::limits::{CURSOR_BYTES_PUBLISHED, NAMED_CURSORS_MAX, QUEUE_HELD_MAX, STRINGS_PERCENT_WARNED};
 use model::stream::{Cursor, CursorRef, OrderedBy, Reply, StreamRefusal};
 use tokio::time::Instant;
 
+use super::letters::share_target;
 use super::{CURSOR, Cursors, Handle, NamedCursor};
 use crate::peer::cursors::{CursorBound, ReachedBound};
 use crate::peer::requests::ReachedBounds;
@@ -17,6 +19,9 @@ use crate::peer::requests::ReachedBounds;
 const ANSWER_MAX: usize = 32;
 /// How long a share group counts as blocked after its last fetch.
 const NAME_TAKEN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The waiting dead letters at which a share group is reported although their topic is fit, since it may be full or
+/// leaderless. About 35,000 fill a cursor.
+const LETTERS_WARNED: u64 = 10_000;
 
 /// A reached bound whose keys are not read yet.
 struct Reached {
@@ -33,13 +38,15 @@ impl Cursors {
 
     /// All bounds that are reached on this node, without keys.
     pub fn reached_bounds_here(&self) -> Vec<ReachedBound> {
-        self.led_handles().iter().flat_map(|handle| handle.reached()).map(|reached| reached.report).collect()
+        let image = self.image();
+        self.led_handles().iter().flat_map(|handle| handle.reached(&image)).map(|reached| reached.report).collect()
     }
 
     pub(crate) async fn reached_bounds_with_keys_here(&self) -> Vec<ReachedBound> {
+        let image = self.image();
         let mut reports = Vec::new();
         for handle in self.led_handles() {
-            for Reached { mut report, ordered_by, lines } in handle.reached() {
+            for Reached { mut report, ordered_by, lines } in handle.reached(&image) {
                 if reports.len() == ANSWER_MAX {
                     return reports;
                 }
@@ -86,7 +93,7 @@ impl Handle {
         cache.full.insert(which, pending.flatten().unwrap_or_default());
     }
 
-    fn reached(&self) -> Vec<Reached> {
+    fn reached(&self, image: &Image) -> Vec<Reached> {
         let full_windows = self.full_windows.lock().clone();
         let full_cursors = self.of_named.cache().full.clone();
         let mut taken_names = self.of_named.cache().taken_names.clone();
@@ -116,6 +123,9 @@ impl Handle {
                     all.push(self.at(CursorBound::Pending, cursor));
                 }
             }
+            for (_, cursor) in machine.stream().cursors().filter(|(_, cursor)| self.has_stuck_letters(image, cursor)) {
+                all.push(self.at(CursorBound::Letters, Some(cursor)));
+            }
             for name in taken_names.into_keys() {
                 let is_taken = machine.stream().cursor(&name).is_some_and(|(_, cursor)| cursor.share().is_none());
                 if is_taken || machine.stream().reader(&name).is_some() {
@@ -126,6 +136,12 @@ impl Handle {
             }
         });
         all
+    }
+
+    fn has_stuck_letters(&self, image: &Image, cursor: &Cursor) -> bool {
+        let (Some(_), Some(topic)) = (cursor.share(), &cursor.rules().dead_letter_topic) else { return false };
+        let waiting = cursor.set().counts(0).dead_pending;
+        waiting >= LETTERS_WARNED || (waiting > 0 && share_target(image, topic, self.queue.topic).is_err())
     }
 
     /// A named cursor at `bound`, or without one the queue.

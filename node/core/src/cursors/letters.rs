@@ -12,7 +12,7 @@ use model::cursor::ackset::{AckSet, Command, CursorId, Sending};
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
 
-pub(super) use self::of_named::keeps_letters;
+pub(super) use self::of_named::{keeps_letters, share_target};
 pub(super) use self::of_queue::OfQueue;
 use super::queue::records::Visible;
 use super::{CURSOR, Cursors, Handle, PublishOptions, STRAY};

@@ -126,6 +126,11 @@ fn bound_of_strings() {
 }
 
 #[test]
+fn bound_of_letters() {
+    check("18/letters-bound", |golden| pin(golden, "CursorBound", &Report(CursorBound::Letters)));
+}
+
+#[test]
 fn refusals_of_groups() {
     check("14/group-codes", |golden| {
         variants!(golden, Code {

@@ -27,6 +27,9 @@ pub(super) fn what(reached: &ReachedBound) -> String {
         CursorBound::Name => {
             format!("{subject} belongs to another protocol, so the share group of that name gets nothing there")
         }
+        CursorBound::Letters => {
+            format!("the dead letters of {subject} cannot leave, and will stop its share group once they fill it")
+        }
     }
 }
 
@@ -41,6 +44,10 @@ pub(super) fn advice(reached: &ReachedBound) -> &'static str {
         CursorBound::Pending => "Have its consumers acknowledge, or remove unused cursors with `flotilla cursor rm`.",
         CursorBound::Strings => "Delete keys, or give them a shorter TTL. No key is ever evicted.",
         CursorBound::Name => "Give the share group another name, or remove that cursor with `flotilla cursor rm`.",
+        CursorBound::Letters => {
+            "`flotilla cursor ls` names their topic. It must exist with errors.deadletterqueue.group.enable=true, have \
+             room and a leader, and be neither compacted nor the one that is read. `flotilla group alter` sets another."
+        }
     }
 }
 

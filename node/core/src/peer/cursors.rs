@@ -138,6 +138,8 @@ pub enum CursorBound {
     Strings,
     /// A log has one cursor of each name, and another protocol's has that of a share group.
     Name,
+    /// The memory for a share group's dead letters that cannot leave. Reported long before it is reached.
+    Letters,
 }
 
 /// The log of Redis' strings, as its leader has applied it.

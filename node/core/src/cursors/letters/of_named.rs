@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use model::GroupId;
 use model::controller::{Image, Topic};
 use model::cursor::ackset::{AckSet, CursorId, Dead, Reason};
 use model::stream::{Change, Command, Cursor, CursorRef};
+use model::{GroupId, TopicId};
 use tokio::time::sleep;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
@@ -38,8 +38,10 @@ impl OfNamed<'_> {
             return Some(Vec::new());
         };
         let image = self.cursors.image();
-        let topic = image.topic(&name).filter(|topic| keeps_letters(&image, topic));
-        let topic = if self.is_share() { self.fit_for_share(&image, &name, topic)? } else { topic? };
+        let topic = match self.is_share() {
+            true => self.fit_for_share(&image, &name)?,
+            false => image.topic(&name).filter(|topic| keeps_letters(&image, topic))?,
+        };
         let index = self.handle.local.placement().index.0.unsigned_abs() as usize;
         let partition = topic.partitions.get(index.checked_rem(topic.partitions.len())?)?;
         Some(vec![CursorId { group: partition.group, queue: CURSOR }])
@@ -49,19 +51,29 @@ impl OfNamed<'_> {
         self.cursor(|cursor| cursor.share().is_some()) == Some(true)
     }
 
-    /// A group's configs are set without regard to the topic, or to the topics that the group will read. So only the
-    /// leader can say why letters wait.
-    fn fit_for_share<'t>(&self, image: &Image, name: &str, topic: Option<&'t Arc<Topic>>) -> Option<&'t Arc<Topic>> {
-        let why = match topic {
-            None => "it is missing, internal or compacted",
-            Some(topic) if topic.id == self.handle.queue.topic => "the letters come from this same topic",
-            Some(_) if image.takes_share_letters(name) => return topic,
-            Some(_) => "it needs errors.deadletterqueue.group.enable=true, and the prefix for dead letters",
-        };
-        if self.handle.of_named.unfit_targets.count(name).is_some() {
+    fn fit_for_share<'i>(&self, image: &'i Image, name: &str) -> Option<&'i Arc<Topic>> {
+        let target = share_target(image, name, self.handle.queue.topic);
+        if let Err(why) = target
+            && self.handle.of_named.unfit_targets.count(name).is_some()
+        {
             tracing::warn!(topic = name, why, "a share group's dead letters wait for their topic");
         }
-        None
+        target.ok()
+    }
+}
+
+/// The topic `name`, or why it takes no letters of a share group that reads `source`. A group's configs are set without
+/// regard to either topic, so only a partition's leader can tell.
+pub(in crate::cursors) fn share_target<'i>(
+    image: &'i Image,
+    name: &str,
+    source: TopicId,
+) -> Result<&'i Arc<Topic>, &'static str> {
+    match image.topic(name).filter(|topic| keeps_letters(image, topic)) {
+        None => Err("it is missing, internal or compacted"),
+        Some(topic) if topic.id == source => Err("the letters come from this same topic"),
+        Some(topic) if image.takes_share_letters(name) => Ok(topic),
+        Some(_) => Err("it needs errors.deadletterqueue.group.enable=true, and the prefix for dead letters"),
     }
 }
 
