@@ -192,8 +192,12 @@ pub async fn of_share_group(
     name: &str,
 ) -> anyhow::Result<Vec<NamedCursorReport>> {
     let path = format!("/v1/cursors?vhost={}&stream={}", segment(vhost), segment(log));
-    let mut cursors: Vec<NamedCursorReport> = get(address, &path).await?.json()?;
+    let response = get(address, &path).await?;
+    let mut cursors: Vec<NamedCursorReport> = response.json()?;
     cursors.retain(|cursor| cursor.share && cursor.name == name);
+    if !cursors.is_empty() {
+        response.warn_of_lack();
+    }
     Ok(cursors)
 }
 
