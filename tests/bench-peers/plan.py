@@ -27,6 +27,8 @@ class Table:
     left_out: dict[str, str] = field(default_factory=dict)
     # What each load did in a run of some seconds, for the note under the table.
     extent: Callable[[int], str] = "ran for {} s".format
+    # Another version of Kafka than that of the tests.
+    kafka_version: str = ""
 
 
 def bench(arguments: str) -> Load:
@@ -191,7 +193,8 @@ TABLES = {
         systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
         warm_up=[SHARE_LATENCY, SHARE_DRAINS["drain, 100 B, 6 partitions, 16 members"]],
         loads=SHARE_LOADS,
-        extent="ran for {} s, or until a partition was drained,".format),
+        extent="ran for {} s, or until a partition was drained,".format,
+        kafka_version="4.4.0"),
     "queues": Table(
         systems=[Flotilla("amqp"), Nats(), Rabbit()],
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],

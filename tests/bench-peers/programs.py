@@ -69,6 +69,13 @@ def lapin() -> Path:
     return BUILT / "lapin" / "release" / "publish-lapin"
 
 
+def use_kafka(version: str) -> None:
+    """Chooses the version of Kafka's broker and clients. An empty one is that of tests/clients/peer/pom.xml."""
+    os.environ["PEER_KAFKA_VERSION"] = version
+    kafka_jars.cache_clear()
+    java_classes.cache_clear()
+
+
 @functools.cache
 def kafka_jars() -> Path:
     return Path(output(ROOT / "tests" / "clients" / "peer" / "lib"))
