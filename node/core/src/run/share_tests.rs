@@ -2,6 +2,7 @@
 mod deletion_tests;
 mod letter_tests;
 
+use futures::FutureExt;
 use model::controller::security::{ANY, Acl, Authorization, Kind, Operation, SecurityChange, USER_TYPE, UserChange};
 use model::controller::{
     Command as Control, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, IncrementalAlterConfigs,
@@ -181,6 +182,29 @@ async fn only_the_first_fetch_of_a_session_needs_the_coordinator() {
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Accept).await, Ok(()));
     assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
     scene.node.kill().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_acquire_side_by_side_within_one_limit() {
+    let scene = Scene::new().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    let session = scene.started().await;
+    assert_eq!(acquire(&session, other).await, []);
+    for partition in [JOBS, JOBS, other, other] {
+        scene.append(partition).await;
+    }
+
+    let caller = Caller::owner();
+    let mut fetch = session.fetch(&caller, [fetched(JOBS), fetched(other)].concat());
+    let mut attempt = Box::pin(fetch.acquire(AcquireLimit { records: 3, ..LIMIT }));
+    assert!(attempt.as_mut().now_or_never().is_none());
+    settle().await;
+    assert_eq!(acquire(&scene.session(), other).await, [(1, 1)], "the attempt has asked both partitions at once");
+    attempt.await;
+    let counts: Vec<usize> = fetch.finish().0.into_iter().map(|response| response.acquired.unwrap().count()).collect();
+    assert_eq!(counts, [2, 1]);
+    scene.node.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

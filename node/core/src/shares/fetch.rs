@@ -17,6 +17,8 @@ use crate::cursors::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor,
 
 /// How often a waiting fetch tries a partition again for which it has no place in a line.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A response's bytes are divided no further, since few batches would fit.
+const PARTITION_BYTES_MIN: usize = 32 << 10;
 /// The result of acknowledgements that are not known to be committed.
 const UNDECIDED: ShareError = ShareError::Partition(Error::NotLeader { leader: Leader { node: None, epoch: -1 } });
 
@@ -100,26 +102,36 @@ impl ShareFetch<'_> {
             self.parts.iter_mut().for_each(|part| part.is_fetched = false);
         }
 
-        // All acknowledgements commit side by side, and the first partition's share an entry with its acquisition.
-        let first = self.parts.iter().position(|part| part.is_fetched);
-        let beginnings = self.parts.iter_mut().enumerate().map(|(place, part)| {
-            part.begin(member, caller, if Some(place) == first { limit } else { AcquireLimit::default() })
+        // The partitions commit side by side, each its acknowledgements and its acquisition in one entry.
+        let (first, counts) = self.divide(limit);
+        let bytes = limit.bytes / counts.iter().filter(|count| **count > 0).count().max(1);
+        let beginnings = self.parts.iter_mut().zip(&counts).enumerate().map(|(place, (part, &records))| {
+            part.begin(member, caller, AcquireLimit { records, bytes, ..limit }, place == first)
         });
         join_all(Vec::from_iter(beginnings)).await;
 
-        let mut left = limit;
-        for (place, part) in self.parts.iter_mut().enumerate() {
-            if Some(place) != first
+        // The first batch may have exceeded its partition's bytes.
+        let mut total = 0;
+        for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
+            let batches = part.response.acquired.iter().flat_map(|acquired| &acquired.batches);
+            let size: usize = batches.map(|batch| batch.bytes.len()).sum();
+            if total > 0 && total + size > limit.bytes {
+                part.give_back(Ok(Acquired::default()));
+            } else {
+                total += size;
+            }
+        }
+
+        // Before a fetch waits, each partition is asked for the whole limit, which gives it a place in the line.
+        let mut has_records = total > 0;
+        for (part, count) in self.parts.iter_mut().zip(counts) {
+            if !has_records
+                && count < limit.records
                 && let Some((cursor, _)) = &part.line
-                && left.records > 0
-                && (left.bytes > 0 || left.records == limit.records)
             {
                 let cursor = cursor.clone();
-                part.exchange(member, &cursor, left, left.records == limit.records).await;
-            }
-            if let Ok(acquired) = &part.response.acquired {
-                left.records = left.records.saturating_sub(acquired.count());
-                left.bytes = left.bytes.saturating_sub(acquired.batches.iter().map(|batch| batch.bytes.len()).sum());
+                part.exchange(member, &cursor, limit, true).await;
+                has_records = part.handover.is_some();
             }
         }
 
@@ -129,6 +141,29 @@ impl ShareFetch<'_> {
                 part.give_back(Ok(Acquired::default()));
             }
         }
+    }
+
+    /// Divides the limit's records among the partitions in their order, by what each has. Returns the place of the
+    /// first one that is asked, which also gets what is left over, and the count of each.
+    fn divide(&self, limit: AcquireLimit) -> (usize, Vec<usize>) {
+        let mut counts = vec![0; self.parts.len()];
+        let mut left = limit.records;
+        let asked_max = (limit.bytes / PARTITION_BYTES_MIN).max(1);
+        let mut asked = 0;
+        for (part, count) in self.parts.iter().zip(&mut counts) {
+            if part.is_fetched && left > 0 && asked < asked_max {
+                *count = supply(self.member, part.response.partition, left).unwrap_or(0);
+                left -= *count;
+                asked += usize::from(*count > 0);
+            }
+        }
+
+        let with_supply = counts.iter().position(|count| *count > 0);
+        let first = with_supply.or_else(|| self.parts.iter().position(|part| part.is_fetched)).unwrap_or(0);
+        if let Some(count) = counts.get_mut(first) {
+            *count += left;
+        }
+        (first, counts)
     }
 
     /// Whether the response should go now, instead of after [`Self::wait`] and another attempt.
@@ -188,7 +223,7 @@ impl Part {
     }
 
     /// Checks the rights, the leader and the cursor, and sends the acknowledgements.
-    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit) {
+    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit, at_least_one: bool) {
         let Member { shares, group, .. } = member;
         let partition = self.response.partition;
         let led = shares.cursor_for(caller, Read, group, partition).and_then(|cursor| {
@@ -207,7 +242,7 @@ impl Part {
         } else if self.line.is_none() {
             self.line = Some((cursor.clone(), shares.cursors().line_place(&cursor, false)));
         }
-        self.exchange(member, &cursor, limit, true).await;
+        self.exchange(member, &cursor, limit, at_least_one).await;
     }
 
     fn refuse(&mut self, member: &Member, error: ShareError) {
@@ -269,6 +304,18 @@ impl Part {
             }
         }
     }
+}
+
+/// The due and unread records of a partition, up to `max`. Locks, keys and other members may leave fewer.
+fn supply(member: &Member, partition: PartitionRef, max: usize) -> Option<usize> {
+    let Member { shares, group, .. } = member;
+    let local = shares.0.log.led(partition, None).ok()?;
+    let now_ms = shares.clock().wall_ms();
+    local.raft().partition(|machine| {
+        let (_, cursor) = machine.stream().cursor(group)?;
+        let unread = cursor.unread_before(i64::MAX, machine.stream(), machine.extent()) as usize;
+        Some(max.min(unread + cursor.due(now_ms, machine.extent()).take(max).count()))
+    })?
 }
 
 fn unacknowledged(member: &Member, cursor: &NamedCursor, error: StreamError) -> ShareError {
