@@ -230,6 +230,29 @@ async fn a_client_that_gives_up_on_a_late_fetch_uses_up_no_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn partitions_acquire_side_by_side_within_one_limit() {
+    let scene = Scene::new().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    let session = scene.started().await;
+    assert_eq!(acquire(&session, other).await, []);
+    for partition in [JOBS, JOBS, other, other] {
+        scene.append(partition).await;
+    }
+
+    let caller = Caller::owner();
+    let mut fetch = session.fetch(&caller, [fetched(JOBS), fetched(other)].concat());
+    let mut attempt = Box::pin(fetch.acquire(AcquireLimit { records: 3, ..LIMIT }));
+    assert!(attempt.as_mut().now_or_never().is_none());
+    settle().await;
+    assert_eq!(acquire(&scene.session(), other).await, [(1, 1)], "the attempt has asked both partitions at once");
+    attempt.await;
+    let counts: Vec<usize> = fetch.finish().0.into_iter().map(|response| response.acquired.unwrap().count()).collect();
+    assert_eq!(counts, [2, 1]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_end_of_a_session_counts_only_its_own_sent_records() {
     let scene = Scene::new().await;
     let old = scene.started().await;
