@@ -103,6 +103,11 @@ impl ShareFetch<'_> {
             self.parts.iter_mut().for_each(|part| part.is_fetched = false);
         }
 
+        // An opening may outlast a lock, so nothing is acquired meanwhile. Acknowledgements go ahead.
+        if !self.parts.iter().all(|part| member.is_prepared(part.response.partition)) {
+            join_all(Vec::from_iter(self.parts.iter_mut().map(|part| part.prepare(member, caller)))).await;
+        }
+
         // The partitions commit side by side, each its acknowledgements and its acquisition in one entry.
         let (first, counts) = self.divide(limit);
         let bytes = limit.bytes / counts.iter().filter(|count| **count > 0).count().max(1);
@@ -111,20 +116,8 @@ impl ShareFetch<'_> {
         });
         join_all(Vec::from_iter(beginnings)).await;
 
-        // The first batch may have exceeded its partition's bytes.
-        let mut total = 0;
-        for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
-            let batches = part.response.acquired.iter().flat_map(|acquired| &acquired.batches);
-            let size: usize = batches.map(|batch| batch.bytes.len()).sum();
-            if total > 0 && total + size > limit.bytes {
-                part.give_back(Ok(Acquired::default()));
-            } else {
-                total += size;
-            }
-        }
-
         // Before a fetch waits, each partition is asked for the whole limit, which gives it a place in the line.
-        let mut has_records = total > 0;
+        let mut has_records = self.give_back_excess(limit.bytes);
         for (part, count) in self.parts.iter_mut().zip(counts) {
             if !has_records
                 && count < limit.records
@@ -144,6 +137,28 @@ impl ShareFetch<'_> {
                 part.give_back(Ok(Acquired::default()));
             }
         }
+    }
+
+    /// Keeps the records of the first partition that has some, and returns whether there is one. Those of another go
+    /// back if they exceed the bytes, or if either has a last delivery, which must not share its worker's fate with
+    /// other records. Nothing starves, since a session's partitions take turns at being first.
+    fn give_back_excess(&mut self, bytes_max: usize) -> bool {
+        let Member { shares, group, .. } = self.member;
+        let is_last = |count: u64| count > 1 && count >= u64::from(shares.image().share_settings(group).delivery_limit);
+        let mut total = 0;
+        let mut is_alone = false;
+        for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
+            let Ok(Acquired { batches, ranges }) = &part.response.acquired else { continue };
+            let size: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+            let has_last = ranges.iter().map(|range| range.deliveries).max().is_some_and(is_last);
+            if total > 0 && (is_alone || has_last || total + size > bytes_max) {
+                part.give_back(Ok(Acquired::default()));
+            } else {
+                total += size;
+                is_alone = has_last;
+            }
+        }
+        total > 0
     }
 
     /// Divides the limit's records among the partitions in their order, by what each has. Returns the place of the
@@ -225,25 +240,32 @@ impl Part {
         self.response.acquired = instead;
     }
 
-    /// Checks the rights, the leader and the cursor, and sends the acknowledgements.
-    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit, at_least_one: bool) {
+    /// Checks the rights and the leader.
+    fn permit(&mut self, member: &Member, caller: &Caller) -> Option<Permit<Read, NamedCursor>> {
         let Member { shares, group, .. } = member;
         let partition = self.response.partition;
         let led = shares.cursor_for(caller, Read, group, partition).and_then(|cursor| {
             shares.0.log.led(partition, None)?;
             Ok(cursor)
         });
-        let cursor = match led {
-            Ok(cursor) => cursor,
-            Err(error) => return self.refuse(member, error),
-        };
+        led.map_err(|error| self.refuse(member, error)).ok()
+    }
 
+    /// Brings the cursor in order, and sends the acknowledgements.
+    async fn prepare(&mut self, member: &Member, caller: &Caller) {
+        let Some(cursor) = self.permit(member, caller) else { return };
+        member.prepare(&cursor, self.response.partition, self.is_fetched && !member.ended.initialized()).await;
+        self.exchange(member, &cursor, AcquireLimit::default(), false).await;
+    }
+
+    /// Takes a place in the line of an open cursor, and makes the attempt's first exchange.
+    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit, at_least_one: bool) {
+        let Some(cursor) = self.permit(member, caller) else { return };
         self.give_back(Ok(Acquired::default()));
-        let fetches = self.is_fetched && !member.ended.initialized();
-        if !member.prepare(&cursor, partition, fetches).await || !fetches {
+        if !self.is_fetched || member.ended.initialized() || !member.is_open(self.response.partition) {
             self.line = None;
         } else if self.line.is_none() {
-            self.line = Some((cursor.clone(), shares.cursors().line_place(&cursor, false)));
+            self.line = Some((cursor.clone(), member.shares.cursors().line_place(&cursor, false)));
         }
         self.exchange(member, &cursor, limit, at_least_one).await;
     }

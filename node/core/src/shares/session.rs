@@ -95,35 +95,35 @@ impl ShareSession {
 }
 
 impl Member {
-    /// Returns whether the cursor is open, and has the group's configs as far as possible. Costs one lookup, unless the
-    /// image has changed. A session's first fetch asks the coordinator, since the cursor may be a deleted group's.
-    pub(super) async fn prepare(
-        &self,
-        cursor: &Permit<Read, NamedCursor>,
-        partition: PartitionRef,
-        opens: bool,
-    ) -> bool {
-        let image_version = self.shares.image().version;
+    pub(super) fn is_open(&self, partition: PartitionRef) -> bool {
+        matches!(self.cursors.lock().get(&partition), Some(CursorState::Open { .. }))
+    }
+
+    /// Whether [`Self::prepare`] has nothing to do.
+    pub(super) fn is_prepared(&self, partition: PartitionRef) -> bool {
         let known = self.cursors.lock().get(&partition).copied();
-        match known {
-            Some(CursorState::Open { image_version: compared }) if compared == image_version => return true,
-            Some(CursorState::Open { .. }) => {}
-            Some(CursorState::Closed { retry_at }) if Instant::now() < retry_at => return false,
-            // Each further attempt would hold up the session's open cursors until its timeout.
-            Some(CursorState::Closed { .. }) if !self.shares.has_coordinator(&self.group) => return false,
-            _ if !opens => return false,
-            _ => {
-                if let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
-                    self.note_stall(cursor, &error);
-                    self.note_closed(partition, REOPEN_DELAY);
-                    return false;
-                }
-            }
+        known.is_some_and(|known| match known {
+            CursorState::Open { image_version } => image_version == self.shares.image().version,
+            // Without a coordinator, each further opening would hold up the session's open cursors until its timeout.
+            CursorState::Closed { retry_at } => Instant::now() < retry_at || !self.shares.has_coordinator(&self.group),
+        })
+    }
+
+    /// Opens the cursor if `opens`, and gives it the group's configs as far as possible. A session's first fetch asks
+    /// the coordinator, since the cursor may be a deleted group's.
+    pub(super) async fn prepare(&self, cursor: &Permit<Read, NamedCursor>, partition: PartitionRef, opens: bool) {
+        let image_version = self.shares.image().version;
+        let is_open = self.is_open(partition);
+        if self.is_prepared(partition) || !(is_open || opens) {
+            return;
+        }
+        if !is_open && let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
+            self.note_stall(cursor, &error);
+            return self.note_closed(partition, REOPEN_DELAY);
         }
 
         let _or_in_a_sweep = Box::pin(in_time(self.shares.copy_configs(cursor))).await;
         self.cursors.lock().insert(partition, CursorState::Open { image_version });
-        true
     }
 
     pub(super) fn begin_attempt(&self) {

@@ -107,3 +107,53 @@ async fn no_seek_gives_a_held_record_to_a_second_member() {
     assert_eq!(acquire(&scene.session(), JOBS).await, []);
     scene.node.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_last_delivery_shares_no_response_with_another_partition() {
+    let scene = Scene::new().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    scene.configure("share.delivery.count.limit", "2").await;
+    let session = scene.started().await;
+    assert_eq!(acquire(&session, other).await, []);
+    scene.append(JOBS).await;
+    assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
+    release(&session, JOBS, 0, 0).await;
+
+    let caller = Caller::owner();
+    for order in [[other, JOBS], [JOBS, other]] {
+        scene.append(other).await;
+        let mut fetch = session.fetch(&caller, order.map(fetched).concat());
+        fetch.acquire(LIMIT).await;
+        let (responses, handover) = fetch.finish();
+        handover.note_sent();
+        let counts: Vec<usize> = responses.into_iter().map(|response| response.acquired.unwrap().count()).collect();
+        assert_eq!(counts, [1, 0], "only the first of {order:?}");
+        settle().await;
+    }
+    assert_eq!(acquire(&session, other).await, [(1, 1)]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_a_partition_opens_another_acknowledges_but_locks_nothing() {
+    let scene = Scene::new().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    let session = scene.started().await;
+    scene.append(JOBS).await;
+    assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
+    scene.append(JOBS).await;
+
+    scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    let mut partitions = [JOBS, other].map(fetched).concat();
+    partitions[0].acknowledgements.push(Acknowledgement { first: 0, last: 0, verdict: LeaseVerdict::Accept });
+    let meanwhile = async {
+        sleep(Duration::from_secs(1)).await;
+        scene.view().await.unwrap()
+    };
+    let (response, view) = tokio::join!(respond(&session, partitions), meanwhile);
+    assert_eq!((view.pending, view.unread), (0, 1));
+    assert_eq!((response.acknowledged, response.acquired.unwrap().count()), (Ok(()), 1));
+    scene.node.kill().await;
+}
