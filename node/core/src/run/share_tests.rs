@@ -1,7 +1,9 @@
 //! Share groups through the entries of their room, on one real node in paused time.
 mod deletion_tests;
 mod letter_tests;
+mod record_tests;
 
+use futures::FutureExt;
 use model::controller::security::{ANY, Acl, Authorization, Kind, Operation, SecurityChange, USER_TYPE, UserChange};
 use model::controller::{
     Command as Control, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, IncrementalAlterConfigs,
@@ -20,7 +22,9 @@ use crate::access::{Caller, Permit, Principal};
 use crate::base::PartitionRef;
 use crate::cursors::{CursorStart, NamedCursor, StreamHandle};
 use crate::log::AppendRequest;
-use crate::shares::{AcquireLimit, PartitionRequest, PartitionResponse, ShareError, ShareOffset, ShareSession};
+use crate::shares::{
+    AcquireLimit, PartitionRequest, PartitionResponse, SessionEnd, ShareError, ShareOffset, ShareSession,
+};
 
 const GROUP: &str = "workers";
 const JOBS: PartitionRef = PartitionRef { topic: TopicId([7; 16]), index: PartitionIndex(0) };
@@ -170,17 +174,82 @@ async fn a_reset_by_duration_begins_at_the_first_record_that_is_young_enough() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_a_controller_no_cursor_opens_and_an_open_one_goes_on() {
+    let scene = Scene::new().await;
+    let session = scene.started().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    scene.configure("share.auto.offset.reset", "earliest").await;
+    scene.append(JOBS).await;
+    scene.append(other).await;
+
+    let controller = scene.rooms.router.controller();
+    scene.rooms.router.set_controller(None);
+    let began = Instant::now();
+    assert_eq!(acquire(&session, other).await, []);
+    assert_eq!(acquire(&scene.session(), JOBS).await, [(0, 1)]);
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+
+    scene.rooms.router.set_controller(controller);
+    settle().await;
+    assert_eq!(acquire(&session, other).await, [(0, 1)]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_fetch_of_a_session_needs_the_coordinator() {
     let scene = Scene::new().await;
     let session = scene.started().await;
     scene.append(JOBS).await;
 
     scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    let late = scene.started().await;
+    settle().await;
     let began = Instant::now();
+    assert_eq!(acquire(&late, JOBS).await, []);
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Accept).await, Ok(()));
     assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
     scene.node.kill().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_gives_up_on_a_late_fetch_uses_up_no_delivery() {
+    let scene = Scene::new().await;
+    let session = scene.started().await;
+    scene.append(JOBS).await;
+    assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
+
+    let caller = Caller::owner();
+    assert!(session.fetch(&caller, fetched(JOBS)).acquire(LIMIT).now_or_never().is_none());
+    sleep(Duration::from_secs(5)).await;
+    session.end(SessionEnd::Client);
+    settle().await;
+    assert_eq!(acquire(&scene.session(), JOBS).await, [(0, 1)]);
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_acquire_side_by_side_within_one_limit() {
+    let scene = Scene::new().await;
+    let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", other.topic).await;
+    let session = scene.started().await;
+    assert_eq!(acquire(&session, other).await, []);
+    for partition in [JOBS, JOBS, other, other] {
+        scene.append(partition).await;
+    }
+
+    let caller = Caller::owner();
+    let mut fetch = session.fetch(&caller, [fetched(JOBS), fetched(other)].concat());
+    let mut attempt = Box::pin(fetch.acquire(AcquireLimit { records: 3, ..LIMIT }));
+    assert!(attempt.as_mut().now_or_never().is_none());
+    settle().await;
+    assert_eq!(acquire(&scene.session(), other).await, [(1, 1)], "the attempt has asked both partitions at once");
+    attempt.await;
+    let counts: Vec<usize> = fetch.finish().0.into_iter().map(|response| response.acquired.unwrap().count()).collect();
+    assert_eq!(counts, [2, 1]);
+    scene.node.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,7 +268,7 @@ async fn the_end_of_a_session_counts_only_its_own_sent_records() {
     let mut unsent = old.fetch(&caller, fetched(JOBS));
     unsent.acquire(LIMIT).await;
     assert!(unsent.is_due());
-    old.end();
+    old.end(SessionEnd::Client);
     drop(unsent);
     settle().await;
 
@@ -219,7 +288,7 @@ async fn a_changed_config_reaches_the_next_request_and_an_idle_cursor() {
     scene.configure("share.renew.acknowledge.enable", "false").await;
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Renew).await, Err(ShareError::NotHeld));
 
-    session.end();
+    session.end(SessionEnd::Client);
     scene.configure("flotilla.pins", "true").await;
     settle().await;
     assert!(scene.view().await.unwrap().rules.pins);

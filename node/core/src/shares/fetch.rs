@@ -17,6 +17,8 @@ use crate::cursors::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor,
 
 /// How often a waiting fetch tries a partition again for which it has no place in a line.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A response's bytes are divided no further, since few batches would fit.
+const PARTITION_BYTES_MIN: usize = 32 << 10;
 /// The result of acknowledgements that are not known to be committed.
 const UNDECIDED: ShareError = ShareError::Partition(Error::NotLeader { leader: Leader { node: None, epoch: -1 } });
 
@@ -96,32 +98,38 @@ impl ShareFetch<'_> {
         let (member, caller) = (self.member, self.caller);
         let access = member.shares.access();
         self.changes = access.changes();
+        member.begin_attempt();
         if limit.records == 0 {
             self.parts.iter_mut().for_each(|part| part.is_fetched = false);
         }
 
-        // All acknowledgements commit side by side, and the first partition's share an entry with its acquisition.
-        let first = self.parts.iter().position(|part| part.is_fetched);
-        let beginnings = self.parts.iter_mut().enumerate().map(|(place, part)| {
-            part.begin(member, caller, if Some(place) == first { limit } else { AcquireLimit::default() })
+        // An opening may outlast a lock, so nothing is acquired meanwhile. Acknowledgements go ahead.
+        if !self.parts.iter().all(|part| member.is_prepared(part.response.partition)) {
+            join_all(Vec::from_iter(self.parts.iter_mut().map(|part| part.prepare(member, caller)))).await;
+        }
+
+        // The partitions commit side by side, each its acknowledgements and its acquisition in one entry.
+        let (first, counts) = self.divide(limit);
+        let bytes = limit.bytes / counts.iter().filter(|count| **count > 0).count().max(1);
+        let beginnings = self.parts.iter_mut().zip(&counts).enumerate().map(|(place, (part, &records))| {
+            part.begin(member, caller, AcquireLimit { records, bytes, ..limit }, place == first)
         });
         join_all(Vec::from_iter(beginnings)).await;
 
-        let mut left = limit;
-        for (place, part) in self.parts.iter_mut().enumerate() {
-            if Some(place) != first
+        // Before a fetch waits, each partition is asked for the whole limit, which gives it a place in the line.
+        let mut has_records = self.give_back_excess(limit.bytes);
+        for (part, count) in self.parts.iter_mut().zip(counts) {
+            if !has_records
+                && count < limit.records
                 && let Some((cursor, _)) = &part.line
-                && left.records > 0
-                && (left.bytes > 0 || left.records == limit.records)
             {
                 let cursor = cursor.clone();
-                part.exchange(member, &cursor, left, left.records == limit.records).await;
-            }
-            if let Ok(acquired) = &part.response.acquired {
-                left.records = left.records.saturating_sub(acquired.count());
-                left.bytes = left.bytes.saturating_sub(acquired.batches.iter().map(|batch| batch.bytes.len()).sum());
+                part.exchange(member, &cursor, limit, true).await;
+                has_records = part.handover.is_some();
             }
         }
+
+        member.end_attempt();
 
         // A commit takes time, in which the session or a right may have ended.
         if member.ended.initialized() || access.changes() != self.changes {
@@ -129,6 +137,51 @@ impl ShareFetch<'_> {
                 part.give_back(Ok(Acquired::default()));
             }
         }
+    }
+
+    /// Keeps the records of the first partition that has some, and returns whether there is one. Those of another go
+    /// back if they exceed the bytes, or if either has a last delivery, which must not share its worker's fate with
+    /// other records. Nothing starves, since a session's partitions take turns at being first.
+    fn give_back_excess(&mut self, bytes_max: usize) -> bool {
+        let Member { shares, group, .. } = self.member;
+        let is_last = |count: u64| count > 1 && count >= u64::from(shares.image().share_settings(group).delivery_limit);
+        let mut total = 0;
+        let mut is_alone = false;
+        for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
+            let Ok(Acquired { batches, ranges }) = &part.response.acquired else { continue };
+            let size: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+            let has_last = ranges.iter().map(|range| range.deliveries).max().is_some_and(is_last);
+            if total > 0 && (is_alone || has_last || total + size > bytes_max) {
+                part.give_back(Ok(Acquired::default()));
+            } else {
+                total += size;
+                is_alone = has_last;
+            }
+        }
+        total > 0
+    }
+
+    /// Divides the limit's records among the partitions in their order, by what each has. Returns the place of the
+    /// first one that is asked, which also gets what is left over, and the count of each.
+    fn divide(&self, limit: AcquireLimit) -> (usize, Vec<usize>) {
+        let mut counts = vec![0; self.parts.len()];
+        let mut left = limit.records;
+        let asked_max = (limit.bytes / PARTITION_BYTES_MIN).max(1);
+        let mut asked = 0;
+        for (part, count) in self.parts.iter().zip(&mut counts) {
+            if part.is_fetched && left > 0 && asked < asked_max {
+                *count = supply(self.member, part.response.partition, left).unwrap_or(0);
+                left -= *count;
+                asked += usize::from(*count > 0);
+            }
+        }
+
+        let with_supply = counts.iter().position(|count| *count > 0);
+        let first = with_supply.or_else(|| self.parts.iter().position(|part| part.is_fetched)).unwrap_or(0);
+        if let Some(count) = counts.get_mut(first) {
+            *count += left;
+        }
+        (first, counts)
     }
 
     /// Whether the response should go now, instead of after [`Self::wait`] and another attempt.
@@ -187,27 +240,34 @@ impl Part {
         self.response.acquired = instead;
     }
 
-    /// Checks the rights, the leader and the cursor, and sends the acknowledgements.
-    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit) {
+    /// Checks the rights and the leader.
+    fn permit(&mut self, member: &Member, caller: &Caller) -> Option<Permit<Read, NamedCursor>> {
         let Member { shares, group, .. } = member;
         let partition = self.response.partition;
         let led = shares.cursor_for(caller, Read, group, partition).and_then(|cursor| {
             shares.0.log.led(partition, None)?;
             Ok(cursor)
         });
-        let cursor = match led {
-            Ok(cursor) => cursor,
-            Err(error) => return self.refuse(member, error),
-        };
+        led.map_err(|error| self.refuse(member, error)).ok()
+    }
 
+    /// Brings the cursor in order, and sends the acknowledgements.
+    async fn prepare(&mut self, member: &Member, caller: &Caller) {
+        let Some(cursor) = self.permit(member, caller) else { return };
+        member.prepare(&cursor, self.response.partition, self.is_fetched && !member.ended.initialized()).await;
+        self.exchange(member, &cursor, AcquireLimit::default(), false).await;
+    }
+
+    /// Takes a place in the line of an open cursor, and makes the attempt's first exchange.
+    async fn begin(&mut self, member: &Member, caller: &Caller, limit: AcquireLimit, at_least_one: bool) {
+        let Some(cursor) = self.permit(member, caller) else { return };
         self.give_back(Ok(Acquired::default()));
-        let fetches = self.is_fetched && !member.ended.initialized();
-        if !member.prepare(&cursor, partition, fetches).await || !fetches {
+        if !self.is_fetched || member.ended.initialized() || !member.is_open(self.response.partition) {
             self.line = None;
         } else if self.line.is_none() {
-            self.line = Some((cursor.clone(), shares.cursors().line_place(&cursor, false)));
+            self.line = Some((cursor.clone(), member.shares.cursors().line_place(&cursor, false)));
         }
-        self.exchange(member, &cursor, limit, true).await;
+        self.exchange(member, &cursor, limit, at_least_one).await;
     }
 
     fn refuse(&mut self, member: &Member, error: ShareError) {
@@ -269,6 +329,18 @@ impl Part {
             }
         }
     }
+}
+
+/// The due and unread records of a partition, up to `max`. Locks, keys and other members may leave fewer.
+fn supply(member: &Member, partition: PartitionRef, max: usize) -> Option<usize> {
+    let Member { shares, group, .. } = member;
+    let local = shares.0.log.led(partition, None).ok()?;
+    let now_ms = shares.clock().wall_ms();
+    local.raft().partition(|machine| {
+        let (_, cursor) = machine.stream().cursor(group)?;
+        let unread = cursor.unread_before(i64::MAX, machine.stream(), machine.extent()) as usize;
+        Some(max.min(unread + cursor.due(now_ms, machine.extent()).take(max).count()))
+    })?
 }
 
 fn unacknowledged(member: &Member, cursor: &NamedCursor, error: StreamError) -> ShareError {

@@ -17,6 +17,16 @@ use crate::cursors::NamedCursor;
 
 /// How long a session leaves a partition alone whose cursor it could not open.
 const REOPEN_DELAY: Duration = Duration::from_millis(500);
+/// A client may give up its connection because an attempt takes this long: franz-go does so after 5 s.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Who has ended a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionEnd {
+    /// It has closed the session, or lost its connection. That uses up a delivery of the records that it holds.
+    Client,
+    Node,
+}
 
 /// Dropping a session without [`Self::end`] releases nothing.
 pub struct ShareSession {
@@ -29,7 +39,9 @@ pub(super) struct Member {
     pub(super) shares: Shares,
     pub(super) group: String,
     pub(super) consumer: String,
-    pub(super) ended: SetOnce<()>,
+    pub(super) ended: SetOnce<SessionEnd>,
+    /// When the last attempt is late, unless it has ended before then.
+    late_from: Mutex<Option<Instant>>,
     cursors: Mutex<BTreeMap<PartitionRef, CursorState>>,
 }
 
@@ -57,6 +69,7 @@ impl Shares {
             group: group.to_owned(),
             consumer: format!("{member}/{number}"),
             ended: SetOnce::new(),
+            late_from: Mutex::default(),
             cursors: Mutex::default(),
         });
         ShareSession { holder: Mutex::new(Some(Arc::new(Holder(member.clone())))), member }
@@ -64,10 +77,9 @@ impl Shares {
 }
 
 impl ShareSession {
-    /// Releases the session's records, which uses up their delivery unless this node is stopping. A fetch that still
-    /// runs ends without records.
-    pub fn end(&self) {
-        let _or_again = self.member.ended.set(());
+    /// Releases the session's records. A fetch that still runs ends without records.
+    pub fn end(&self, by: SessionEnd) {
+        let _or_again = self.member.ended.set(by);
         let holder = self.holder.lock().take();
         drop(holder);
     }
@@ -83,33 +95,43 @@ impl ShareSession {
 }
 
 impl Member {
-    /// Returns whether the cursor is open, and has the group's configs as far as possible. Costs one lookup, unless the
-    /// image has changed. A session's first fetch asks the coordinator, since the cursor may be a deleted group's.
-    pub(super) async fn prepare(
-        &self,
-        cursor: &Permit<Read, NamedCursor>,
-        partition: PartitionRef,
-        opens: bool,
-    ) -> bool {
-        let image_version = self.shares.image().version;
+    pub(super) fn is_open(&self, partition: PartitionRef) -> bool {
+        matches!(self.cursors.lock().get(&partition), Some(CursorState::Open { .. }))
+    }
+
+    /// Whether [`Self::prepare`] has nothing to do.
+    pub(super) fn is_prepared(&self, partition: PartitionRef) -> bool {
         let known = self.cursors.lock().get(&partition).copied();
-        match known {
-            Some(CursorState::Open { image_version: compared }) if compared == image_version => return true,
-            Some(CursorState::Open { .. }) => {}
-            Some(CursorState::Closed { retry_at }) if Instant::now() < retry_at => return false,
-            _ if !opens => return false,
-            _ => {
-                if let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
-                    self.note_stall(cursor, &error);
-                    self.note_closed(partition, REOPEN_DELAY);
-                    return false;
-                }
-            }
+        known.is_some_and(|known| match known {
+            CursorState::Open { image_version } => image_version == self.shares.image().version,
+            // Without a coordinator, each further opening would hold up the session's open cursors until its timeout.
+            CursorState::Closed { retry_at } => Instant::now() < retry_at || !self.shares.has_coordinator(&self.group),
+        })
+    }
+
+    /// Opens the cursor if `opens`, and gives it the group's configs as far as possible. A session's first fetch asks
+    /// the coordinator, since the cursor may be a deleted group's.
+    pub(super) async fn prepare(&self, cursor: &Permit<Read, NamedCursor>, partition: PartitionRef, opens: bool) {
+        let image_version = self.shares.image().version;
+        let is_open = self.is_open(partition);
+        if self.is_prepared(partition) || !(is_open || opens) {
+            return;
+        }
+        if !is_open && let Err(error) = Box::pin(in_time(self.shares.open(cursor, partition, Start::Resume))).await {
+            self.note_stall(cursor, &error);
+            return self.note_closed(partition, REOPEN_DELAY);
         }
 
         let _or_in_a_sweep = Box::pin(in_time(self.shares.copy_configs(cursor))).await;
         self.cursors.lock().insert(partition, CursorState::Open { image_version });
-        true
+    }
+
+    pub(super) fn begin_attempt(&self) {
+        *self.late_from.lock() = Some(Instant::now() + ATTEMPT_TIMEOUT);
+    }
+
+    pub(super) fn end_attempt(&self) {
+        self.late_from.lock().take_if(|from| Instant::now() < *from);
     }
 
     pub(super) fn note_closed(&self, partition: PartitionRef, delay: Duration) {
@@ -135,14 +157,21 @@ impl Member {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        let Member { shares, group, consumer, ended, cursors } = &*self.0;
+        let Member { shares, group, consumer, ended, late_from, cursors } = &*self.0;
         // The next leader recalls the records of a node that stops.
         if !ended.initialized() || shares.is_stopping() {
             return;
         }
+
+        let is_late = late_from.lock().is_some_and(|from| Instant::now() >= from);
+        let is_own_fault = is_late || ended.get() == Some(&SessionEnd::Node);
         let partitions: Vec<PartitionRef> = cursors.lock().keys().copied().collect();
         for cursor in partitions.into_iter().filter_map(|partition| shares.cursor_in(group, partition).ok()) {
-            drop(shares.cursors().dismiss(&Permit::node(cursor), consumer));
+            let cursor = Permit::node(cursor);
+            if is_own_fault {
+                shares.cursors().give_back_held(&cursor, consumer);
+            }
+            drop(shares.cursors().dismiss(&cursor, consumer));
         }
     }
 }
