@@ -116,7 +116,7 @@ impl CoordinatorMachine {
         self.sections.pending.check(producer, begin.number)?;
         match self.may_commit(&commit.who) {
             // Without a member anybody may commit, even in a group with members.
-            Err(_) if commit.who.is_outside() => {}
+            Err(Code::UnknownMemberId) if commit.who.is_outside() => {}
             Ok(()) | Err(Code::RebalanceInProgress) => {}
             Err(Code::StaleMemberEpoch) => return Err(Code::IllegalGeneration.into()),
             Err(code) => return Err(code.into()),
