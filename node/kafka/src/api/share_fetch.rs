@@ -97,6 +97,13 @@ async fn acquire(
     deadline: Instant,
 ) -> Option<(MemoryPermit, usize)> {
     let records = if request.is_renew_ack { 0 } else { usize::try_from(request.max_records).unwrap_or(0) };
+    // As in Kafka, no first batch exceeds a limit of 0 bytes. An immediate response would make the client spin.
+    if request.max_bytes <= 0 && records > 0 && partitions > 0 {
+        fetch.acquire(AcquireLimit::default()).await;
+        let _closed = timeout_at(deadline, call.client.closed.wait()).await;
+        return None;
+    }
+
     let is_exact = request.share_acquire_mode == RECORD_LIMIT;
     let bytes_max = call.shared.limits.fetch_bytes_max.min(partitions.saturating_mul(PARTITION_BYTES));
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max);

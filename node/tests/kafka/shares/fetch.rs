@@ -1,5 +1,6 @@
 //! What a ShareFetch acquires: where a group starts, how much a response holds, and which records are visible.
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use wire::kafka::batch::read_batches;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
@@ -70,6 +71,22 @@ async fn a_response_ends_with_a_batch_unless_the_limit_is_exact() {
     };
     assert_eq!(acquired(&ann.fetch_with(exactly_four).await), delivered(6..10, 1));
     assert_eq!(ann.poll().await, delivered(10..12, 1));
+}
+
+#[tokio::test]
+async fn a_fetch_of_no_bytes_acknowledges_and_waits_but_gets_no_records() {
+    let mut queue = Queue::start(1, &[EARLIEST]).await;
+    queue.write(0, 1).await;
+    let mut ann = queue.join("ann").await;
+    assert_eq!(ann.take().await, [(0, 1)]);
+    queue.write(0, 1).await;
+
+    let request = ShareFetchRequest { max_bytes: 0, max_wait_ms: 300, ..ann.request_with(0..1, ACCEPT) };
+    let began = Instant::now();
+    assert!(acquired(&ann.send(&request).await).is_empty());
+    assert!(began.elapsed() >= Duration::from_millis(300));
+    queue.reaches(1, 1).await;
+    assert_eq!(ann.take().await, [(1, 1)]);
 }
 
 #[tokio::test]
