@@ -11,7 +11,7 @@ from typing import Any
 from common import WORK, get, until
 from confluent_kafka import TopicPartition
 from node import ADDRESSES, Clients, Refused, flotilla, http, result, started
-from sharing import ACCEPT, REJECT, Member
+from sharing import ACCEPT, REJECT, RELEASE, Member
 
 BACKUP = str(WORK / "backup")
 
@@ -110,6 +110,28 @@ def check_operated(member: Member) -> None:
     shows("the cursors", lambda: http("GET", "/v1/cursors?stream=jobs"), [])
 
 
+def check_due_records_wait() -> None:
+    def shown(waiting: int, held: int) -> None:
+        has_row("tries", 0, waiting, held, 0)
+        [cursor] = http("GET", "/v1/cursors?stream=tries")
+        assert (cursor["figures"]["unread"], cursor["figures"]["pending"]) == (waiting, held), cursor
+
+    flotilla("topic", "create", "tries", "-p", "1")
+    produce("tries", 0, 2)
+    with closing(Member("triers", "tries")) as member:
+        member.start_at(0)
+        assert member.take() == [0, 1]
+        member.acknowledge(RELEASE, 0, 0)
+        shown(1, 1)
+    shown(2, 0)
+
+    flotilla("group", "alter", "triers", "--set", "share.record.lock.duration.ms=1000")
+    with closing(Member("triers", "tries")) as slow:
+        slow.topic_id = member.topic_id
+        assert slow.take() == [0, 1]
+        shown(2, 0)
+
+
 def check_other_doors(clients: Clients) -> Member:
     """The stream has room for one consumer. Afterwards the group has finished one of its three records."""
     clients.api("STREAM.CREATE.TASKS", {"name": "TASKS", "subjects": ["task"], "max_consumers": 1})
@@ -190,6 +212,9 @@ def check_stuck_letters() -> None:
 def main() -> None:
     with started(WORK / "cluster") as clients:
         flotilla("cluster", "streams", "on")
+        # Their members hold records for as long as a slow machine takes.
+        for group in ("workers", "readers"):
+            flotilla("group", "alter", group, "--set", "share.record.lock.duration.ms=600000")
         with closing(work()) as member:
             check_shown()
             # The copy of the topic then has other offsets.
@@ -202,6 +227,7 @@ def main() -> None:
         check_no_interest(clients)
         check_blocked(clients)
         check_stuck_letters()
+        check_due_records_wait()
 
         flotilla("group", "rm", "readers")
         flotilla("restore", BACKUP, "--topic", "jobs", "--as", "copy")

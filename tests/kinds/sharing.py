@@ -7,7 +7,7 @@ from io import BytesIO
 
 from node import PORTS, TIMEOUT_S, Refused
 
-ACCEPT, REJECT = 1, 3
+ACCEPT, RELEASE, REJECT = 1, 2, 3
 # A partition or a group has no leader yet.
 NOT_YET = (5, 6, 14, 15, 16)
 

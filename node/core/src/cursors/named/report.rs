@@ -172,10 +172,11 @@ impl Cursors {
         let has_ages = depth == ReportDepth::Ages;
         let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
         let mut reading = Reading { times_until, filtering_left: FILTERING, times: Times::new() };
+        let now_ms = self.clock().wall_ms();
         let mut room = ANSWER_BYTES_MAX;
         let mut logs = Vec::new();
         for local in locals.iter().filter(|local| self.speaks_for(local)) {
-            let Some(mut views) = views(local, of.name.as_deref()) else { continue };
+            let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
             views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
             let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
             room = left;
@@ -310,7 +311,8 @@ impl Cursors {
 
     /// The cursors of a log whose leader is silent, as far as this node has a replica.
     fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
-        let views = self.router.local(log).and_then(|local| views(&local, None)).unwrap_or_default();
+        let now_ms = self.clock().wall_ms();
+        let views = self.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
         views.iter().map(log_cursor).collect()
     }
 }
@@ -352,11 +354,11 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
 }
 
 /// `None` for a replica that holds no records.
-fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorView>> {
+fn views(local: &LocalPartition, name: Option<&str>, now_ms: i64) -> Option<Vec<NamedCursorView>> {
     local.raft().partition(|machine| {
         let stream = machine.stream();
         let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
-        let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine)).collect();
+        let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine, now_ms)).collect();
 
         let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
         views.extend(readers.map(|(reader, committed)| machine.reader_view(reader, committed)));
@@ -365,10 +367,16 @@ fn views(local: &LocalPartition, name: Option<&str>) -> Option<Vec<NamedCursorVi
     })
 }
 
-/// Nothing waits for a Redis group that starts at an id which its stream has yet to reach.
-fn view_of(cursor: &Cursor, machine: &PartitionMachine) -> NamedCursorView {
+/// Nothing waits for a Redis group that starts at an id which its stream has yet to reach. A share group's due records
+/// count as unread, since no member holds them.
+fn view_of(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> NamedCursorView {
     let (stream, extent) = (machine.stream(), extent_of(cursor, machine));
     let view = cursor.view(stream, extent);
+    if cursor.share().is_some() {
+        let due = cursor.due(now_ms, extent).filter(|offset| stream.has(*offset, machine.extent())).count() as u64;
+        return NamedCursorView { unread: view.unread + due, pending: view.pending.saturating_sub(due), ..view };
+    }
+
     let id = stream.view(extent).last;
     if cursor.unread(extent).next().is_some_and(|(offset, _)| view.progress.passes_over(Position { offset, id })) {
         return NamedCursorView { unread: 0, oldest: cursor.oldest_pending(stream, extent), ..view };
