@@ -1,7 +1,8 @@
 //! What a ShareFetch acquires: where a group starts, how much a response holds, and which records are visible.
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use wire::kafka::batch::read_batches;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::{CreatePartitionsRequest, ShareFetchRequest, ShareFetchResponse};
