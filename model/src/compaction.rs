@@ -55,6 +55,13 @@ fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
     mark.next_offset < last_stable || last_stable == machine.next_offset()
 }
 
+/// A pass drops aborted records. One that only saves space ends by this offset, so that the share groups which read
+/// such records lose none. Retention waits only for the groups that pin.
+fn spared_from(machine: &PartitionMachine, only_pins: bool) -> i64 {
+    let unfinished = machine.stream().oldest_of_uncommitted(machine.extent(), only_pins);
+    unfinished.filter(|oldest| *oldest < machine.aborted_end()).unwrap_or(i64::MAX)
+}
+
 /// The pass that lets a log forget `aborted_min` aborted transactions or more, whatever else it frees. It ends at a
 /// marker and not at a checkpoint: in a large log all may follow the newest one, and refused writers cause no next.
 pub fn crowded(aborted_min: usize, machine: &PartitionMachine) -> Option<Work> {
@@ -75,7 +82,8 @@ pub fn held_back<'a>(
     marks: impl DoubleEndedIterator<Item = &'a Mark>,
 ) -> Option<(Mark, u64)> {
     machine.needed_from().filter(|needed| *needed < expired)?;
-    let mark = marks.rev().find(|mark| mark.next_offset <= expired && is_stable(machine, mark))?;
+    let end = expired.min(spared_from(machine, true));
+    let mark = marks.rev().find(|mark| mark.next_offset <= end && is_stable(machine, mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
     let needed = u128::from(machine.needed_in(begin, mark.next_offset));
@@ -89,7 +97,8 @@ pub fn held_back<'a>(
 /// moved, and a low estimate of their bytes. That frees removed records and the commands of cursors.
 pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a Mark>) -> Option<(Mark, u64)> {
     let stream = machine.stream();
-    let newest = marks.filter(|mark| is_stable(machine, mark)).last();
+    let end = spared_from(machine, false);
+    let newest = marks.filter(|mark| mark.next_offset <= end && is_stable(machine, mark)).last();
     let mark = newest.filter(|mark| stream.cost_since(0) > 0 && !machine.is_covered_by(mark))?;
     let begin = machine.log_start();
     let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;

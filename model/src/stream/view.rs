@@ -142,6 +142,18 @@ impl StreamState {
         });
         all.map(move |(from, to)| (from.max(extent.start), to)).filter(|(from, to)| from < to)
     }
+
+    /// The oldest record that a share group which reads aborted records has yet to finish, or to write a letter for.
+    pub(crate) fn oldest_of_uncommitted(&self, extent: Extent, only_pins: bool) -> Option<i64> {
+        let mut oldest = Vec::new();
+        for cursor in self.cursors.open.values() {
+            if cursor.share().is_some_and(|share| share.reads_uncommitted) && (cursor.rules().pins || !only_pins) {
+                oldest.extend(cursor.oldest(self, extent));
+                oldest.extend(cursor.set.withheld(i64::MAX).filter(|offset| self.has(*offset, extent)).min());
+            }
+        }
+        oldest.into_iter().min()
+    }
 }
 
 impl Cursor {

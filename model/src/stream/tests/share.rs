@@ -194,3 +194,26 @@ fn a_new_consumer_drains_a_full_cursor_and_no_reject_is_confirmed_without_room()
     let name = "n".repeat(limits::CURSOR_NAME_BYTES_MAX);
     assert_eq!(log.acquire(which, &name, 0, 10), Ok(10));
 }
+
+#[test]
+fn a_pass_that_only_saves_space_spares_the_aborted_records_of_a_group_that_reads_them() {
+    for (reads_uncommitted, expected) in [(true, [2, 2, 6]), (false, [6, 6, 6])] {
+        let share = ShareRules { group_index: 1, reads_uncommitted, ..ShareRules::default() };
+        let (mut log, which) = Log::shared(2, Rules { share: Some(Box::new(share)), ..leased(Some(5)) });
+        let mut marks = vec![Mark::of(log.machine.state(), 0)];
+        for _ in 0..2 {
+            log.append(2);
+            marks.push(Mark::of(log.machine.state(), 0));
+        }
+        let aborted = partition::AbortedTransaction { producer_id: 2, first_offset: 2, marker_offset: 4 };
+        let rows = log.machine.rows().into_iter().chain([partition::Write::Aborted(aborted)]);
+        log.machine = PartitionMachine::restore(rows);
+
+        assert_eq!(log.acquire(which, "ann", 0, 4), Ok(4));
+        let ends = [(0, 1), (2, 2), (3, 3)].map(|(first, last)| {
+            log.acknowledge(which, acknowledge("ann", first, last, LeaseVerdict::Accept)).unwrap();
+            crate::compaction::present(&log.machine, marks.iter()).unwrap().0.next_offset
+        });
+        assert_eq!(ends, expected);
+    }
+}
