@@ -19,6 +19,7 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::transactions::session::new_client;
 use super::{SharedHistory, admin, now};
 use crate::checker::shares_drain;
 use crate::history::shares::{DELIVERY_LIMIT, LOCK_TIMEOUT, Log};
@@ -117,12 +118,13 @@ async fn drain(writers: JoinSet<()>, calls: &RoomCalls, history: &SharedHistory)
         let figures = found.and_then(|detail| detail.cursor.figures.as_ref());
         figures.is_some_and(|left| left.unread + left.pending + left.dead_waiting + left.consumers == 0)
     };
+    let mut client = new_client();
     loop {
         sleep(GOAL_INTERVAL).await;
         let may_be_late = history.borrow().queues.troubles.may_be_late(Duration::ZERO);
         let is_drained = may_be_late || cursors_are(calls, RESIZERS, is_idle).await;
         // Read last, so that no letter is missed.
-        let Ok(letters) = Box::pin(topics::dead_letters()).await else { continue };
+        let Ok(letters) = Box::pin(topics::dead_letters(&mut client)).await else { continue };
 
         let mut history = history.borrow_mut();
         history.groups.share_groups.letters = letters;

@@ -110,9 +110,10 @@ async fn upload(session: &mut Session, history: &SharedHistory, rng: &mut SmallR
     Ok(())
 }
 
-/// The records that the dead letters name, from the first letter to the last.
-pub async fn dead_letters() -> anyhow::Result<Vec<Place>> {
-    let mut client = new_client();
+/// The records that the dead letters name, from the first letter to the last. The client outlasts a failure, so that
+/// it asks the next node if one is lost.
+pub async fn dead_letters(client: &mut Client) -> anyhow::Result<Vec<Place>> {
+    client.forget_leaders();
     let partition = Partition { topic: SPOILED.name, index: 0 };
     let leader = client.leader(partition).await?;
     let mut places = Vec::new();
