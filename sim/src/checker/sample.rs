@@ -217,7 +217,8 @@ impl ShareSample {
     }
 
     pub fn write(&mut self, offset: i64, sent_ms: u64) {
-        self.groups().jobs.insert(photo(offset), Job { value: Self::VALUE.to_owned(), sent: ms(sent_ms) });
+        let job = Job { value: Self::VALUE.to_owned(), sent: ms(sent_ms), is_committed: true };
+        self.groups().jobs.insert(photo(offset), job);
     }
 
     /// Another node takes over.

@@ -20,6 +20,8 @@ pub const ABORTED: &str = "aborted";
 pub struct Job {
     pub value: String,
     pub sent: Duration,
+    /// False while its transaction is not known to be committed. A rewrite of the log drops an aborted record.
+    pub is_committed: bool,
 }
 
 /// A share session, which has a connection of its own.

@@ -134,7 +134,7 @@ async fn drain(writers: JoinSet<()>, calls: &RoomCalls, history: &SharedHistory)
 }
 
 /// Makes and deletes the second group again and again. Its last life begins after healing, and lasts until it has got
-/// the first record, which the earlier ones have finished.
+/// the first committed record, which the earlier ones have finished.
 async fn visit(calls: &RoomCalls, history: &SharedHistory, mut rng: SmallRng) {
     for life in 0.. {
         let is_last = now() >= heal_time();
@@ -166,7 +166,8 @@ async fn visit(calls: &RoomCalls, history: &SharedHistory, mut rng: SmallRng) {
 fn has_begun_anew(history: &SharedHistory) -> bool {
     let history = history.borrow();
     let groups = &history.groups.share_groups;
-    groups.jobs.keys().next().is_some_and(|first| groups.visitors.deliveries_of(*first).next().is_some())
+    let first = groups.jobs.iter().find(|(_, job)| job.is_committed);
+    first.is_some_and(|(first, _)| groups.visitors.deliveries_of(*first).next().is_some())
 }
 
 /// Whether the leader of each partition answers, and the group's cursor there, if any, is as wanted.

@@ -56,9 +56,9 @@ impl Batch {
     }
 
     /// From now on the group has to finish the records.
-    fn note_jobs(&self, base_offset: i64, history: &SharedHistory) {
+    fn note_jobs(&self, base_offset: i64, is_committed: bool, history: &SharedHistory) {
         for (content, offset) in self.contents.iter().zip(base_offset..) {
-            let job = Job { value: content.value.clone(), sent: self.sent };
+            let job = Job { value: content.value.clone(), sent: self.sent, is_committed };
             history.borrow_mut().groups.share_groups.jobs.insert(Place { partition: self.partition, offset }, job);
         }
     }
@@ -70,7 +70,7 @@ pub async fn write(history: SharedHistory, mut rng: SmallRng) {
         sleep(Duration::from_millis(rng.random_range(BATCH_PAUSE_MS))).await;
         let batch = Batch::new(rng.random_range(0..PHOTOS.partitions), false, &mut rng);
         match Box::pin(send(&mut client, &batch)).await {
-            Ok((0, base_offset)) => batch.note_jobs(base_offset, &history),
+            Ok((0, base_offset)) => batch.note_jobs(base_offset, true, &history),
             _ => client.forget_leaders(),
         }
     }
@@ -99,13 +99,13 @@ async fn upload(session: &mut Session, history: &SharedHistory, rng: &mut SmallR
     let batch = Batch::new(0, is_aborted, rng);
     let base_offset = session.send(PHOTOS.name, &batch.contents).await?;
     if !history.borrow().groups.share_groups.reads_committed {
-        batch.note_jobs(base_offset, history);
+        batch.note_jobs(base_offset, false, history);
     }
 
     sleep(Duration::from_millis(rng.random_range(OPEN_MS))).await;
     session.end(if is_aborted { Outcome::Abort } else { Outcome::Commit }).await?;
     if !is_aborted {
-        batch.note_jobs(base_offset, history);
+        batch.note_jobs(base_offset, true, history);
     }
     Ok(())
 }
