@@ -1,4 +1,5 @@
 //! Whether a seed decides everything: each runs twice, in two processes, and the logs of all events must be equal.
+//! One of the two has the nodes' logs on, which must change nothing.
 //! A difference is named by its first event, with what came before it; everything after is its consequence.
 
 use std::fs::File;
@@ -17,7 +18,7 @@ pub async fn run(seeds: RangeInclusive<u64>) -> ExitCode {
     let mut equal = true;
     for seed in seeds {
         let logs = ["a", "b"].map(|run| log_path(seed, run));
-        let (one, other) = tokio::join!(trial(seed, &logs[0]), trial(seed, &logs[1]));
+        let (one, other) = tokio::join!(trial(seed, &logs[0], None), trial(seed, &logs[1], Some("info")));
         let difference = one.and_then(|one| Ok((one, other?))).and_then(|(one, other)| {
             let difference = first_difference(&logs[0], &logs[1])?;
             Ok((one != other).then(|| format!("hashes {one} and {other}")).into_iter().chain(difference).last())
@@ -42,8 +43,8 @@ fn log_path(seed: u64, run: &str) -> PathBuf {
     std::env::temp_dir().join(format!("flotilla-events-{}-{seed}-{run}", std::process::id()))
 }
 
-async fn trial(seed: u64, events: &Path) -> anyhow::Result<String> {
-    match (Trial { events: Some(events.to_owned()), ..Trial::of(seed) }).run().await {
+async fn trial(seed: u64, events: &Path, log: Option<&'static str>) -> anyhow::Result<String> {
+    match (Trial { events: Some(events.to_owned()), log, ..Trial::of(seed) }).run().await {
         Outcome::Ended(report) => Ok(report.hash),
         Outcome::Broken(words) => anyhow::bail!("no verdict: {words}"),
     }

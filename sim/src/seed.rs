@@ -7,6 +7,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use model::planted::Bug;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::draw::DrawOptions;
 use crate::history::{History, operation};
@@ -69,9 +71,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
     if let Ok(text) = std::env::var("RUST_LOG") {
         let directives: Vec<_> = text.split(',').map(node_core::config::log_targets::internal).collect();
-        let filter = tracing_subscriber::EnvFilter::new(directives.join(","));
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-        log.with_ansi(false).without_time().init();
+        // No `EnvFilter`: it makes hash maps, whose keys are drawn from `entropy`, and that changes the run.
+        let filter: Targets = directives.join(",").parse().context("RUST_LOG")?;
+        let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).without_time();
+        tracing_subscriber::registry().with(filter).with(lines).init();
     }
     let mut history = History::default();
     if let Some(path) = &options.events {

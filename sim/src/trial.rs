@@ -22,6 +22,8 @@ pub struct Trial {
     pub schedule: Option<PathBuf>,
     /// Where the events go.
     pub events: Option<PathBuf>,
+    /// The run's `RUST_LOG`.
+    pub log: Option<&'static str>,
     /// Further arguments of `sim seed`.
     pub options: Vec<String>,
     /// Takes the place of [`DEADLINE`].
@@ -71,6 +73,7 @@ impl Trial {
         let own = std::env::current_exe().expect("a process knows its own path");
         let mut command = Command::new(own);
         command.args(["seed", &self.seed.to_string(), "--json"]).args(&self.options);
+        command.envs(self.log.map(|filter| ("RUST_LOG", filter)));
         for (option, path) in [("--schedule", &self.schedule), ("--events", &self.events)] {
             if let Some(path) = path {
                 command.arg(option).arg(path);
