@@ -67,8 +67,9 @@ impl Deref for Rooms {
 /// This protocol's entry of [`node_core::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, budget, listener, stop, .. } = context;
-    let node_core::rooms::Rooms { access, log, groups, shares, cluster, .. } = rooms;
-    Box::pin(serve(Rooms { access, log, groups, shares, cluster }, budget, listener, stop))
+    let (groups, shares) = (rooms.groups, rooms.shares);
+    let rooms = Rooms { access: rooms.access, log: rooms.log, groups, shares, cluster: rooms.cluster };
+    Box::pin(serve(rooms, budget, listener, stop))
 }
 
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
