@@ -11,7 +11,7 @@ use model::controller::image::Settings;
 use model::coordinator::share::ShareState;
 use model::level::Level;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::deletion::deleting;
 use super::{Shares, in_time};
@@ -21,6 +21,9 @@ use crate::cursors::NamedCursor;
 
 /// A change of configs does not wait for this.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
+/// A sweep begins with so many groups in each step, since their questions share a link with the nodes' heartbeats.
+const STEP_GROUPS: usize = 256;
+const STEP: Duration = Duration::from_millis(50);
 
 /// When the last full sweep began, and the configs that were compared last.
 #[derive(Default)]
@@ -58,7 +61,8 @@ impl Shares {
         }
         let shares = self.clone();
         self.cursors().work("share groups", async move {
-            let groups = cursors.iter().map(|(group, cursors)| shares.sweep_group(group, cursors, is_full));
+            let groups = cursors.iter().enumerate();
+            let groups = groups.map(|(place, (group, cursors))| shares.sweep_group(place, group, cursors, is_full));
             let deletions = deletions.iter().map(|(group, state)| shares.finish_deletion(group, state));
             let _or_in_the_next = join(join_all(Vec::from_iter(groups)), join_all(Vec::from_iter(deletions))).await;
         });
@@ -93,7 +97,11 @@ impl Shares {
         all
     }
 
-    async fn sweep_group(&self, group: &str, cursors: &[LedCursor], asks_coordinator: bool) {
+    async fn sweep_group(&self, place: usize, group: &str, cursors: &[LedCursor], asks_coordinator: bool) {
+        if place >= STEP_GROUPS {
+            sleep(STEP * (place / STEP_GROUPS) as u32).await;
+        }
+
         let permits: Vec<_> = cursors.iter().map(|led| Permit::node(led.cursor.clone())).collect();
         join_all(Vec::from_iter(permits.iter().map(|cursor| in_time(self.copy_configs(cursor))))).await;
         if !asks_coordinator {

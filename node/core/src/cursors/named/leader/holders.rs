@@ -18,13 +18,17 @@ use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{AcquireRequest, Acquired, ByteLimit, Cursors, Handle, TakeRequest};
 use crate::peer::streams::{CallError, Ticket};
 
-/// The ranges of one acknowledgement: more than a consumer holds, and few enough for a turn's entry.
+/// The ranges of one acknowledgement: more than a consumer holds.
 const ACKNOWLEDGED_MAX: usize = 4 * PAGE_MAX;
 /// The takes of one acquisition that only skip offsets or read keys. The consumer's next turn goes on from there.
 const TAKES_MAX: usize = 16;
 
 /// The commands that free what the consumers of share groups hold.
 pub(super) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
+    // Each turn of every log asks.
+    if machine.stream().own_cursor_count() == machine.stream().cursor_count() {
+        return Vec::new();
+    }
     let shared = machine.stream().cursors().filter(|(_, cursor)| cursor.share().is_some());
     let held = shared.filter(|(_, cursor)| cursor.consumers().next().is_some());
     held.map(|(which, _)| Command::Change(which, Change::Recall)).collect()
@@ -60,6 +64,9 @@ impl Handle {
         }
         if ranges.len() > ACKNOWLEDGED_MAX {
             return Err(StreamRefusal::Invalid(AckSetRefusal::TooMany).into());
+        }
+        if !self.of_named.turns.has_room_for(ranges.len()) {
+            return Err(CallError::Retry);
         }
 
         let acknowledge = Acknowledge { consumer: consumer.to_owned(), ranges };

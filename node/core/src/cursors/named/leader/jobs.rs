@@ -2,7 +2,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::stream::{Command, CursorRef, Reply};
+use model::stream::{Change, Command, CursorRef, Reply};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -13,6 +13,10 @@ use crate::peer::streams::{CallError, Ticket};
 const WAITING_MAX: usize = 4_096;
 /// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
 pub(super) const TURN_MAX: usize = 512;
+/// The ranges of the waiting acknowledgements of share groups, beyond which only small ones are let in. A byte of a
+/// request can become a range of 20 bytes in the entry, and an entry that fails costs all members their messages.
+const RANGES_MAX: usize = 1 << 18;
+const SMALL_RANGES_MAX: usize = RANGES_MAX / TURN_MAX;
 
 type Responder<T> = oneshot::Sender<Result<T>>;
 
@@ -60,6 +64,15 @@ impl Turns {
     /// As [`Self::run`], but queues the command before it returns. Dropping the future takes nothing back.
     pub(super) fn queue(&self, command: Command) -> impl Future<Output = Result<Reply>> + use<> {
         answer_of(self.push(|responder| Job::Run(command, responder)))
+    }
+
+    /// Whether an acknowledgement of so many ranges may be queued.
+    pub(super) fn has_room_for(&self, ranges: usize) -> bool {
+        let ranges_of = |job: &Job| match job {
+            Job::Run(Command::Change(_, Change::Acknowledge(acknowledge)), _) => acknowledge.ranges.len(),
+            _ => 0,
+        };
+        ranges <= SMALL_RANGES_MAX || self.jobs.lock().iter().map(ranges_of).sum::<usize>() + ranges <= RANGES_MAX
     }
 
     /// Returns once the loop has begun a turn, and so has done what must come first in its term.
@@ -123,4 +136,23 @@ impl Turns {
 
 async fn answer_of<T>(answer: oneshot::Receiver<Result<T>>) -> Result<T> {
     answer.await.unwrap_or(Err(CallError::Retry))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::stream::{Acknowledge, Acknowledgement, LeaseVerdict};
+
+    use super::*;
+
+    #[test]
+    fn large_acknowledgements_are_bounded_together_and_keep_no_small_one_out() {
+        let turns = Turns::default();
+        assert!(turns.has_room_for(RANGES_MAX));
+
+        let ranges = vec![Acknowledgement { first: 0, last: 0, verdict: LeaseVerdict::Accept }; RANGES_MAX];
+        let change = Change::Acknowledge(Acknowledge { consumer: "c".to_owned(), ranges });
+        let _waiting = turns.queue(Command::Change(CursorRef { number: 1, generation: 9 }, change));
+        assert!(!turns.has_room_for(SMALL_RANGES_MAX + 1));
+        assert!(turns.has_room_for(SMALL_RANGES_MAX));
+    }
 }
