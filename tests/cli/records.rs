@@ -53,6 +53,7 @@ fn the_offsets_that_produce_prints_are_those_of_its_lines() {
     let stored = sh.out(r"flotilla topic consume t -e -f '%s %p %o\n' | grep -v earlier | sort -n");
     assert_eq!(printed, stored + "20 records written to t\n");
     sh.says("echo last | flotilla topic produce t -p 2 --offsets -o json", r#"{"line":1,"partition":2,"offset":"#);
+    assert_eq!(sh.out("seq 4 | flotilla topic produce t --offsets | cut -d ' ' -f 2"), "0\n1\n2\n0\nrecords\n");
     sh.cluster.stop();
 }
 

@@ -84,7 +84,7 @@ fn what_is_skipped_or_dropped_is_counted_on_standard_error() {
 #[test]
 fn replicas_come_and_go_and_every_node_finds_a_group() {
     let sh = Shell::start(3);
-    sh.out("flotilla topic create t -p 2 --replication-factor 1; seq 3 | flotilla topic produce t");
+    sh.out("flotilla topic create t -p 2 --replication-factor 1; seq 3 | flotilla topic produce t -p 0");
     sh.refuses("flotilla topic alter t -r 4", "4 replicas need 4 nodes");
     for replicas in [3, 2] {
         // A node of a busy machine may count as down for a moment.

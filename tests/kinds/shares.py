@@ -95,6 +95,7 @@ def check_operated(member: Member) -> None:
     assert "has 1 member" in refusal(lambda: flotilla(*reset, "earliest"))
     assert "has 1 member" in refusal(lambda: flotilla("group", "rm", "workers"))
     assert "its configs" in refusal(lambda: flotilla("cursor", "set", "jobs", "workers", "-p", "0", "pins=true"))
+    assert refusal(lambda: flotilla("cursor", "rm", "jobs", "workers", "-p", "0")).count("is a share group") == 1
 
     assert flotilla("cursor", "redrive", "jobs", "workers", "--limit", "1").stdout.startswith("1 unread again\n1 stay")
     assert flotilla("cursor", "redrive", "jobs", "workers").stdout == "1 unread again\n"

@@ -151,7 +151,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if let Verb::Set { which, .. } | Verb::Seek { which, .. } | Verb::Redrive { which, .. } | Verb::Rm { which, .. } =
         &options.verb
     {
-        note_kind(at, which).await;
+        note_kind(at, which, matches!(options.verb, Verb::Redrive { .. })).await;
     }
 
     match options.verb {
@@ -175,10 +175,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 /// An operator may change a JetStream consumer or a share group, which Redis' clients may not, and should know it.
-async fn note_kind(at: At<'_>, which: &Which) {
+/// The verbs that refuse a share group name its kind themselves.
+async fn note_kind(at: At<'_>, which: &Which, serves_shares: bool) {
     let detail = get(at.address, &at.path(which, "")).await.and_then(|response| response.json::<NamedCursorDetail>());
     if let Ok(NamedCursorDetail { cursor, .. }) = detail
         && cursor.leases
+        && (serves_shares || !cursor.share)
     {
         note(format!("{} is a {}", which.name, if cursor.share { "share group" } else { "JetStream consumer" }));
     }

@@ -132,6 +132,10 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
         Verb::Remove { group, member } => {
             let before = one(admin, &group).await?;
+            anyhow::ensure!(
+                !before.is_share(),
+                "{group} is a share group, whose members cannot be removed: they go when their session times out"
+            );
             let failed = || format!("cannot remove \"{member}\" (`flotilla group describe {group}` names the members)");
             client.remove_member(&group, &member).await.with_context(failed)?;
             let after = one(admin, &group).await?;

@@ -51,7 +51,8 @@ pub struct Writer<'a> {
     /// The topic's `max.message.bytes`; the largest number if it is not known.
     limit: usize,
     round: Option<Round>,
-    rounds: usize,
+    /// The records without a key so far, which go to the partitions in turn.
+    keyless: usize,
     clock: SystemClock,
     /// Records that are acknowledged.
     pub written: u64,
@@ -81,7 +82,7 @@ impl<'a> Writer<'a> {
             partitions,
             limit: limit.unwrap_or(usize::MAX),
             round: None,
-            rounds: 0,
+            keyless: 0,
             clock: SystemClock::new(),
             written: 0,
         })
@@ -101,8 +102,9 @@ impl<'a> Writer<'a> {
         }
         let partition = match key {
             Some(key) => self.partitions[partition_of_key(key, self.partitions.len())],
-            None => self.partitions[self.rounds % self.partitions.len()],
+            None => self.partitions[self.keyless % self.partitions.len()],
         };
+        self.keyless += usize::from(key.is_none());
         let round = self.round.get_or_insert_with(|| Round {
             batches: BTreeMap::new(),
             records: Vec::new(),
@@ -118,7 +120,6 @@ impl<'a> Writer<'a> {
     /// Writes the records that wait.
     pub async fn flush(&mut self) -> anyhow::Result<()> {
         let Some(round) = self.round.take() else { return Ok(()) };
-        self.rounds += 1;
         let mut offsets = self.producer.send_all(&self.options.name, round.batches).await;
 
         for &(line, partition) in &round.records {

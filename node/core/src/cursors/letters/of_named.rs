@@ -84,10 +84,11 @@ pub(in crate::cursors) fn keeps_letters(image: &Image, topic: &Topic) -> bool {
 
 /// A dead message's deliveries, and the cause of its death. A log that is not upgraded stores neither, so the cursor's
 /// delivery `limit` stands for both; without a limit, only a client ends a message.
-fn death(dead: &Dead, limit: Option<u32>) -> (Option<u32>, &'static str) {
+fn death(dead: &Dead, limit: Option<u32>, is_share: bool) -> (Option<u32>, &'static str) {
     const TERMINATED: &str = "a consumer has terminated the message";
     let deliveries = Some(dead.failures).filter(|count| *count > 0);
     match dead.reason {
+        Reason::Rejected if is_share => (deliveries, "a consumer has rejected the message"),
         Reason::Rejected => (deliveries, TERMINATED),
         Reason::Failed if deliveries.or(limit).is_none() => (None, TERMINATED),
         Reason::Failed => (deliveries.or(limit), "the message has reached its delivery limit"),
@@ -122,7 +123,7 @@ impl Outbox for OfNamed<'_> {
         let record = record(batch, offset)?;
         let placement = self.handle.local.placement();
         let (group, limit) = self.cursor(|cursor| (cursor.name().to_owned(), cursor.rules().delivery_limit))?;
-        let (deliveries, cause) = death(&self.set(|set| set.exception(offset).dead)??, limit);
+        let (deliveries, cause) = death(&self.set(|set| set.exception(offset).dead)??, limit, self.is_share());
         let own = [
             ("topic", Some(placement.topic.to_string())),
             ("partition", Some(placement.index.to_string())),

@@ -284,6 +284,12 @@ impl Cursors {
         dry_run: bool,
     ) -> Result<NamedCursorReport, CursorError> {
         let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
+        if report.share {
+            return Err(CursorError::Refused(format!(
+                "{} is a share group: delete it with `flotilla group rm`, or move it with `flotilla group reset`",
+                cursor.name
+            )));
+        }
         if !dry_run {
             self.close(cursor).await.map_err(|error| cursor.failed(error))?;
         }

@@ -54,7 +54,7 @@ async fn letters_wait_for_their_topic_and_have_a_value_only_on_request() {
     scene.enable_target().await;
     assert_eq!(scene.waiting_letters().await, 0);
     let letter = scene.letter(1).await;
-    assert_eq!(headers(&letter), ["orders", "0", "1", GROUP, "1", "a consumer has terminated the message"]);
+    assert_eq!(headers(&letter), ["orders", "0", "1", GROUP, "1", "a consumer has rejected the message"]);
     assert_eq!((letter.key, letter.value), (None, None));
 
     scene.configure(DEAD_LETTER_VALUES, "true").await;
