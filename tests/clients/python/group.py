@@ -116,7 +116,21 @@ class Run:
             if time.monotonic() - start > PATIENCE_S:
                 with self.lock:
                     owned = [sorted(member.owns(time.monotonic() - 2)) for member in self.members]
+                self.show_state()
                 raise Mismatch(f"{what}: not after {PATIENCE_S} s; read from {owned}; said {self.words[-5:]}")
+
+    def show_state(self):
+        """Prints the members' processes and the cluster's view of them, on lines of their own: a failure's is cut short."""
+        for number, member in enumerate(self.members):
+            code = member.process.poll()
+            life = "lives" if code is None else f"ended with {code}"
+            print(f"# {self.group}: process {number} {life}, has ever read {sorted(member.owns(0))}", flush=True)
+        try:
+            group = self.admin.describe_consumer_groups([self.group], request_timeout=10)[self.group].result(20)
+            parts = [sorted(tp.partition for tp in member.assignment.topic_partitions) for member in group.members]
+            print(f"# {self.group}: {group.state.name} at node {group.coordinator.id}, assigned {parts}", flush=True)
+        except (KafkaException, TimeoutError) as error:
+            print(f"# {self.group}: not described: {error!r}", flush=True)
 
     def is_even(self, members):
         """Whether exactly these read, equal parts, and all of it, for two seconds."""
