@@ -137,6 +137,10 @@ bugs! {
     AnybodyAcknowledges = "a share group takes the verdict of a member that does not hold the record (a late release gives it two holders)",
     DismissAccepts = "the records of a share session that ends count as accepted (the jobs of a worker that dies are lost)",
     RecallCounts = "a new leader's recall of a share group's records uses up a delivery (restarts kill records)",
+    PointBeforePack = "a point is stored before its last pack (a failed upload leaves a listed point that cannot be fetched)",
+    LastGenerationPruned = "a generation is pruned by its age alone, though no whole one follows it (the archive is left without a point)",
+    GapJoined = "a cut that begins after the archive's end is joined to the earlier pieces (the purged entries are in no point)",
+    PointBuildsOnUnapplied = "a point builds on entries that a partial point holds beyond the applied ones (a later leader has overruled them)",
 }
 
 impl Bug {
