@@ -4,6 +4,7 @@
 pub mod files;
 pub mod formats;
 mod meter;
+mod objects;
 pub mod process;
 pub mod tls;
 
@@ -24,6 +25,7 @@ use tokio::sync::{SetOnce, watch};
 use crate::config;
 use formats::Formats;
 pub(crate) use meter::ByteMeter;
+pub use objects::{FolderStore, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
 /// A node's access to the outside world.
 #[derive(Clone)]

@@ -1,0 +1,127 @@
+//! Objects as the files of a folder, which only their owner can read.
+//! Invariant: writes and deletions are durable in the order of their calls.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
+
+pub struct FolderStore {
+    root: PathBuf,
+}
+
+impl FolderStore {
+    /// Ends the name of a file until it is whole. A killed writer leaves such a file, which is listed.
+    pub const UNFINISHED: &str = ".tmp";
+
+    /// The first write makes the folder.
+    pub fn new(root: impl Into<PathBuf>) -> Self {
+        Self { root: root.into() }
+    }
+
+    /// Works on another thread, so that the caller's deadline holds even if a network file system hangs.
+    #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+    fn run<'a, T: Send + 'static>(
+        &self,
+        name: &'a str,
+        work: impl FnOnce(&Path) -> io::Result<Option<T>> + Send + 'static,
+    ) -> ObjectFuture<'a, T> {
+        let path = self.root.join(name);
+        Box::pin(async move {
+            let shown = path.display().to_string();
+            let done = tokio::task::spawn_blocking(move || work(&path)).await;
+            match done.unwrap_or_else(|error| Err(io::Error::other(error))) {
+                Ok(found) => found.ok_or_else(|| ObjectError::Missing(name.to_owned())),
+                Err(error) => Err(ObjectError::Failed(format!("{shown}: {error}"))),
+            }
+        })
+    }
+}
+
+impl ObjectStore for FolderStore {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
+        let depth = name.split('/').count();
+        self.run(name, move |path| write(path, depth, &bytes).map(Some))
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
+        self.run(name, move |path| {
+            let Some(mut file) = if_present(File::open(path))? else { return Ok(None) };
+            let mut bytes = Vec::new();
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(range.end - range.start).read_to_end(&mut bytes)?;
+            Ok(Some(Bytes::from(bytes)))
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
+        let start = prefix.to_owned();
+        self.run(prefix, move |path| walk(path, &start).map(Some))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
+        let is_nested = name.contains('/');
+        self.run(name, move |path| {
+            if if_present(fs::remove_file(path))?.is_some() {
+                let folder = path.parent().unwrap_or(path);
+                if_present(sync(folder))?;
+                if is_nested {
+                    let _fails_unless_empty = fs::remove_dir(folder);
+                }
+            }
+            Ok(Some(()))
+        })
+    }
+}
+
+/// `depth` folders lie above the file, the store's own included.
+fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
+    let mut unfinished = path.as_os_str().to_owned();
+    unfinished.push(FolderStore::UNFINISHED);
+
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
+        // A full disk gets its space back.
+        drop(fs::remove_file(&unfinished));
+        return Err(error);
+    }
+    fs::rename(&unfinished, path)?;
+    path.ancestors().skip(1).take(depth).try_for_each(sync)
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+/// Follows no link, and passes over what is deleted meanwhile.
+fn walk(folder: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
+    let mut objects = Vec::new();
+    for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
+        let entry = entry?;
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        let Some(metadata) = if_present(entry.metadata())? else { continue };
+        if metadata.is_file() {
+            objects.push(StoredObject {
+                name,
+                bytes: metadata.len(),
+                written_ms: metadata.mtime().saturating_mul(1000),
+            });
+        } else if metadata.is_dir() && name != "lost+found" {
+            objects.extend(walk(&entry.path(), &format!("{name}/"))?);
+        }
+    }
+    Ok(objects)
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
