@@ -47,6 +47,7 @@ pub use placement::{Placing, Terms};
 pub use producer_ids::{AllocateProducerIds, ProducerIdBlock};
 pub use replicas::{AlterReplicas, Partition, ReplicaChange, ReportReplicas, Wanted};
 pub use retired::Retirements;
+pub use sections::ArchiveSettings;
 use security::SecurityChange;
 pub use share_settings::ShareSettings;
 pub use topics::{CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic, NewTopic, TopicRef};
@@ -97,6 +98,8 @@ pub enum Command {
     /// Users, the CA and the switches.
     Secure(Named<Vec<SecurityChange>>),
     SwitchStreams(Named<StreamSwitch>),
+    /// `None` turns the archive off.
+    SetArchive(Named<Option<ArchiveSettings>>),
 }
 
 /// The reply to the proposer of a command.
@@ -121,7 +124,7 @@ pub enum Outcome {
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade, Begin, Secure and SwitchStreams.
+    /// Upgrade, Begin, Secure, SwitchStreams and SetArchive.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -290,6 +293,7 @@ impl Image {
             Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
             Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
             Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),
+            Command::SetArchive(Named(settings)) => (self.set_archive(settings), Outcome::Each(vec![Ok(())])),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

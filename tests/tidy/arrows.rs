@@ -51,11 +51,15 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("subjects", &["peer", "base", "access", "cluster", "cursors", "queues"]),
     ("shares", &["base", "access", "log", "cluster", "groups", "cursors", "queues"]),
     ("backup", &["peer", "base", "access", "cluster"]),
+    ("archive", &["peer", "base", "access", "cluster", "backup"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
     ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues"]),
     (
         "rooms",
-        &["backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "subjects", "monitor"],
+        &[
+            "archive", "backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "shares",
+            "subjects", "monitor",
+        ],
     ),
     ("listening", &["base", "cluster"]),
     ("kafka", &["listening", "base", "access", "log", "cluster", "groups", "cursors", "shares"]),

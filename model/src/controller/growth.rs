@@ -115,6 +115,7 @@ impl Image {
             Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) | Command::SwitchStreams(_) => {
                 NAME_BYTES_MAX
             }
+            Command::SetArchive(Named(settings)) => settings.map_or(0, |_| NAME_BYTES_MAX),
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)
@@ -317,7 +318,9 @@ impl Command {
             },
             Command::AlterConfigs(alter) => each(alter.changes.len()),
             Command::IncrementalAlterConfigs(alter) => each(alter.changes.len()),
-            Command::ReportReplicas(_) | Command::Begin(_) | Command::SwitchStreams(_) => each(1),
+            Command::ReportReplicas(_) | Command::Begin(_) | Command::SwitchStreams(_) | Command::SetArchive(_) => {
+                each(1)
+            }
             Command::Secure(Named(changes)) => each(changes.len()),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),
             Command::DeleteTopics(delete) => Outcome::Deleted(delete.topics.iter().map(|_| Err(error())).collect()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::Image;
 use super::security::Security;
 use super::topology::{Origin, SubjectStream};
 use crate::named::is_default;
@@ -30,4 +31,26 @@ pub struct Sections {
     /// The rules of the streams that listen to subjects, and of Redis' strings, by the number of their Raft group.
     #[serde(default, skip_serializing_if = "is_default")]
     pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
+    /// `None` while the archive is off. Storage level 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub archive: Option<ArchiveSettings>,
+}
+
+/// How often the archive gets a point, and how far back its points reach. Its place is a setting of the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveSettings {
+    pub every_ms: u64,
+    pub keep_ms: u64,
+}
+
+impl Image {
+    pub fn archive(&self) -> Option<ArchiveSettings> {
+        self.settings.sections.archive
+    }
+
+    /// Tells whether the settings have changed.
+    pub(super) fn set_archive(&mut self, settings: Option<ArchiveSettings>) -> bool {
+        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
+        std::mem::replace(&mut sections.archive, settings) != settings
+    }
 }

@@ -1,6 +1,7 @@
 //! The configuration of one server, already checked: what `node::run` obeys.
 //! Owns the meaning and the defaults of every setting; loading from file, environment and flags fills this struct.
 //! Never reads anything itself.
+mod archive;
 pub mod compare;
 pub mod kafka_extra;
 pub mod keys;
@@ -14,6 +15,7 @@ pub mod text;
 pub mod units;
 pub mod users;
 
+pub use archive::{ArchiveConfig, ArchivePlace};
 pub use kafka_extra::ExtraListener;
 pub use secret::Secret;
 pub use security::{Security, UserFrom};
@@ -88,6 +90,7 @@ pub struct Extras {
     pub nats: Nats,
     /// The Kafka listeners beside [`Listeners::kafka`].
     pub kafka_extra: Vec<ExtraListener>,
+    pub archive: ArchiveConfig,
 }
 
 impl Extras {

@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod actors;
+pub mod archive;
 pub mod backup;
 pub mod base;
 pub mod cluster;

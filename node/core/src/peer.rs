@@ -1,6 +1,7 @@
 //! Communication between nodes: one listener, up to five outgoing connections (lanes) per node, heartbeats, and
 //! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
 //! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
+pub mod archive;
 pub mod channels;
 pub mod clients;
 pub mod clock;

@@ -3,13 +3,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::access::Access;
+use crate::archive::Archiver;
 use crate::backup::Backups;
 use crate::base::Base;
 use crate::cluster::Cluster;
+use crate::config::ArchiveConfig;
 use crate::groups::Groups;
 use crate::log::Log;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
+use crate::seams::EngineFactory;
 use crate::shares::Shares;
 use crate::subjects::Subjects;
 
@@ -22,22 +25,24 @@ pub struct Rooms {
     pub queues: Queues,
     pub cluster: Cluster,
     pub backups: Backups,
+    pub archiver: Archiver,
     pub monitor: Monitor,
     pub subjects: Subjects,
     pub shares: Shares,
 }
 
 impl Rooms {
-    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
+    pub(crate) fn new(base: Arc<Base>, access: Access, archive: ArchiveConfig, stores: Arc<dyn EngineFactory>) -> Self {
         let log = Log::new(base.clone(), access.clone());
         let cluster = Cluster::new(base, access.clone());
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
+        let archiver = Archiver::new(cluster.clone(), backups.clone(), archive, stores);
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
-        Self { access, log, groups, queues, cluster, backups, monitor, subjects, shares }
+        Self { access, log, groups, queues, cluster, backups, archiver, monitor, subjects, shares }
     }
 }
 

@@ -331,6 +331,17 @@ pub trait EngineFactory: Send + Sync + 'static {
     /// # Errors
     /// The folder is in use by another process, or cannot be read.
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error>;
+
+    /// Opens the archive's place, anew for each point. Only the server's program knows S3.
+    ///
+    /// # Errors
+    /// The settings or the files that they name cannot be used.
+    fn open_archive(&self, archive: &config::ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
+        match &archive.to {
+            Some(config::ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path.clone()))),
+            _ => Err(ObjectError::Failed("archive.to must be a folder: only `flotilla server` knows S3".to_owned())),
+        }
+    }
 }
 
 /// The stop signal; cheap to clone. Once raised it stays raised.

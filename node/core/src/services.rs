@@ -165,6 +165,8 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::CursorMessages(Report(queues.cursors().messages_here(log, &name, from, count).await?))
         }
 
+        Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.answer(question.0).await?)),
+
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
     })
 }

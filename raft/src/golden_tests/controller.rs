@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::balance::Move;
+use model::controller::sections::ArchiveSettings;
 use model::controller::topology::{ExchangeSpec, StreamSwitch, TopologyChange};
 use model::controller::{
     AllocateProducerIds, AlterConfigs, AlterReplicas, Command, ConfigOp, ConfigResource, CreatePartitions,
@@ -117,6 +118,8 @@ fn commands() {
                 Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes() }));
             Secure: Command::Secure(Named(super::security::changes()));
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
+            SetArchive: Command::SetArchive(Named(Some(ArchiveSettings { every_ms: 60_000, keep_ms: 604_800_000 }))),
+                Command::SetArchive(Named(None));
         });
     });
 }

@@ -6,7 +6,7 @@ use model::controller::annotations::Annotations;
 use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
 use model::controller::retired::Retired;
-use model::controller::sections::Sections;
+use model::controller::sections::{ArchiveSettings, Sections};
 use model::controller::topology::Origin;
 use model::controller::topology::{Queue, VhostSnapshot};
 use model::controller::{
@@ -220,6 +220,13 @@ fn subject_streams() {
 fn redis_strings() {
     let sections = Sections { streams: BTreeMap::from([(70_000, Origin::RedisStrings)]).into(), ..Sections::default() };
     check("5/redis-strings", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn the_settings_of_the_archive() {
+    let archive = Some(ArchiveSettings { every_ms: 60_000, keep_ms: 604_800_000 });
+    let sections = Sections { archive, ..Sections::default() };
+    check("5/archive-settings", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }
 
 #[test]

@@ -224,6 +224,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::Upgrade(_)
         | Command::Begin(_)
         | Command::SwitchStreams(_)
+        | Command::SetArchive(_)
         | Command::Operate(_)
         | Command::Place { what: Placing::AlterReplicas(_) | Placing::ReplaceStore(_), .. } => true,
         Command::DeleteTopics(_)

@@ -107,6 +107,15 @@ keys! {
     "raft.quiesce_after" node.raft.quiesce_after: "an idle partition stops its heartbeats after this; 0s = never";
     "raft.catch_up_bytes_per_second" node.raft.catch_up_bytes_per_second as ByteSize: "sent to new replicas before they vote, all together; must exceed what clients write to the moving partitions; 0 = no limit";
     "raft.leader_balance_check" node.raft.leader_balance_check: "how often leaderships go back to their preferred leaders; 0s = never";
+    "archive.to" archive.to: "the archive's place: a folder, for one node, or s3://bucket/prefix, for all; empty = this node does not archive";
+    "archive.endpoint" archive.endpoint: "URL of the S3 server; empty = AWS";
+    "archive.region" archive.region: "region of the bucket";
+    "archive.credentials_file" archive.credentials_file: "file with the access key for S3, in the form of ~/.aws/credentials, read again for each point";
+    "archive.role" archive.role: "take the credentials for S3 from the cloud role of the machine or pod";
+    "archive.ca" archive.ca: "PEM file with the CA of the S3 server";
+    "archive.key_file" archive.key_file: "file with 32 bytes or more that encrypt the archive; keep a copy elsewhere, since nothing returns without it";
+    "archive.plain" archive.plain: "let a cluster with users or a CA archive to S3 without archive.key_file";
+    "archive.bytes_per_second" archive.bytes_per_second as ByteSize: "what the archiver may write to its place and read back; must exceed what clients write; 0 = no limit";
     "log.format" log_format: "human or json";
     "log.level" log_level: "filter such as info or info,raft=debug; RUST_LOG wins";
     "runtime.workers" workers: "worker threads";

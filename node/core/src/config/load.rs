@@ -16,7 +16,8 @@ use super::settings::Settings;
 use super::units::Raw;
 
 /// Settings whose values are not repeated in a message.
-const SECRETS: [&str; 4] = ["cluster.secret_accepted", "cluster.secret", "admin.token", "amqp.users"];
+const SECRETS: [&str; 6] =
+    ["cluster.secret_accepted", "cluster.secret", "admin.token", "amqp.users", "archive.to", "archive.endpoint"];
 
 /// Where a value was read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

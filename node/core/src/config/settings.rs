@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use super::kafka_extra::KafkaExtra;
 use super::text;
 use super::units::LogFormat;
-use super::{Amqp, AutoCreate, Config, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Security, Storage};
+use super::{
+    Amqp, ArchiveConfig, AutoCreate, Config, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Security, Storage,
+};
 
 /// Everything that can be set.
 #[derive(Clone, Debug)]
@@ -17,6 +19,7 @@ pub struct Settings {
     pub redis: Redis,
     pub nats: Nats,
     pub kafka_extra: KafkaExtra,
+    pub archive: ArchiveConfig,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -56,6 +59,7 @@ impl Default for Settings {
             redis: Redis::default(),
             nats: Nats::default(),
             kafka_extra: KafkaExtra::default(),
+            archive: ArchiveConfig::default(),
             secret_file: None,
             token_file: None,
             log_format: LogFormat::Human,

@@ -10,6 +10,7 @@ use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
+use super::archive::{ArchiveQuestion, ArchiverReport};
 use super::channels::{ChannelReport, ConsumerKey};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
@@ -109,6 +110,7 @@ pub enum Question {
     Transactions(Named<TransactionQuestion>),
     /// A share group that the receiver coordinates, after the change if there is one.
     ShareGroup(String, Named<Option<ShareChange>>),
+    Archiver(Named<ArchiveQuestion>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -156,6 +158,7 @@ pub enum Answered {
     Transactions(Report<TransactionAnswer>),
     /// The group, or its refusal.
     ShareGroup(Report<Result<ShareSummary, Code>>),
+    Archiver(Report<ArchiverReport>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -343,6 +346,7 @@ impl Question {
             Self::Clients | Self::CloseClient { .. } => V18,
             Self::Strings(_) | Self::Transactions(_) => V18,
             Self::ShareGroup(..) => V18,
+            Self::Archiver(_) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

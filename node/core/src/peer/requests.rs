@@ -10,6 +10,7 @@ use model::coordinator::{Code, Offset};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 
+use super::archive::{ArchiveQuestion, ArchiverReport};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
@@ -129,6 +130,22 @@ requests! {
     History { subject: ChartTarget, span: Span } -> Series, Reads within 3_000 ms {
         Question::Tools(tools::Request::History(subject, span));
         Answered::Tools(Response::History(series)) => series
+    }
+}
+
+// The archiver.
+requests! {
+    ArchiverState {} -> ArchiverReport, Reads within 1_000 ms {
+        Question::Archiver(Named(ArchiveQuestion::State));
+        Answered::Archiver(report) => report.0
+    }
+    ProbeArchive { is_first: bool } -> ArchiverReport, Changes within 7_000 ms {
+        Question::Archiver(Named(ArchiveQuestion::Probe { is_first }));
+        Answered::Archiver(report) => report.0
+    }
+    BeginRound {} -> ArchiverReport, Changes within 2_000 ms {
+        Question::Archiver(Named(ArchiveQuestion::BeginRound));
+        Answered::Archiver(report) => report.0
     }
 }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::{Image, STORAGE_VERSION};
-use tokio::sync::{Semaphore, watch};
+use model::controller::STORAGE_VERSION;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;
 use crate::cluster::bootstrap::Bootstrap;
-use crate::peer::directory::{Directory, Member};
+use crate::peer::directory::Member;
 use crate::peer::listener::{self, Server};
 use crate::peer::messages::Heartbeat;
 use crate::peer::{heartbeat, memory};
@@ -40,7 +40,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("health log", cluster.clone().log_health()));
     running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
     running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
-    running.spawn(tasks.endless("members", follow_members(directory.clone(), bootstrap.clone(), rooms.image_watch())));
+    running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_addresses()));
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
@@ -54,6 +54,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
     running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
     running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
+    running.spawn(tasks.endless("archiver", rooms.archiver.clone().keep_archive(stop.clone())));
     running
 }
 
@@ -102,10 +103,13 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
     }
 }
 
-/// Follows the image for members, their addresses and the storage level.
-async fn follow_members(directory: Arc<Directory>, bootstrap: Arc<Bootstrap>, mut image: watch::Receiver<Arc<Image>>) {
+/// Follows the image for members, their addresses, the storage level and the archive's settings.
+async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>) {
+    let directory = rooms.peers.directory();
+    let mut image = rooms.image_watch();
     loop {
         let now = image.borrow_and_update().clone();
+        rooms.archiver.follow(&now);
         directory.retire(now.retired.clone());
         directory.learn(now.nodes.values().filter_map(|node| member(node)));
         if let Err(error) = bootstrap.raise_storage(now.feature(STORAGE_VERSION)) {

@@ -22,6 +22,9 @@ pub fn check(loaded: &Loaded) -> Vec<Problem> {
     findings.extra_listeners();
     findings.sizes();
     findings.timings();
+    for (key, text) in loaded.settings.archive.problems() {
+        findings.expect(false, key, || text.to_owned());
+    }
     findings.found
 }
 

@@ -1,0 +1,174 @@
+//! The state of the archive, from what all live nodes report: which of them archives, and how old the archive is.
+//! Invariant: an age that no node knows is unknown, and never 0.
+use std::collections::BTreeMap;
+
+use model::NodeId;
+use model::controller::ArchiveSettings;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::peer::archive::{ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
+
+/// So many intervals may pass without a good round.
+const STALE_INTERVALS: u64 = 3;
+
+pub(super) type Reports = BTreeMap<NodeId, ArchiverReport>;
+
+/// The state of the archive. While it is off, nothing else is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveStatus {
+    /// Whether the archive is on.
+    pub enabled: bool,
+    /// The interval between two points.
+    pub every_ms: Option<u64>,
+    /// How far back the points reach, at least.
+    pub keep_ms: Option<u64>,
+    /// The archiver; null if no node with a place answers.
+    #[schema(value_type = Option<u32>)]
+    pub node: Option<NodeId>,
+    /// The archiver's `archive.to`.
+    pub place: Option<String>,
+    /// The time since the archive was last whole and equal to the cluster; null if no node knows it.
+    pub age_ms: Option<u64>,
+    /// No archiver answers, or the archive was not whole and equal to the cluster for three intervals.
+    pub is_stale: bool,
+    /// The newest point that the archiver knows.
+    pub last_point: Option<StoredPoint>,
+    /// The copy that is running.
+    pub copying: Option<CopyProgress>,
+    /// Why the last round has failed.
+    pub error: Option<String>,
+    /// What the archiver has found missing or changed in its place, within about a day.
+    pub damage: Option<String>,
+    /// What stops no point yet: nodes with another place or key, or old points that cannot be deleted.
+    pub warnings: Vec<String>,
+    /// The archiver's rounds.
+    pub rounds: RoundCount,
+}
+
+/// Names the round that a caller has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RoundTicket {
+    /// `rounds.run` of the archive's status. If that changes, ask again.
+    pub run: u32,
+    /// The round has ended once `rounds.ended` of the status reaches this number.
+    pub round: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoundState {
+    Pending,
+    /// The status' `error` and `last_point` say how.
+    Ended,
+    /// The archiver has changed, restarted or does not answer: ask again.
+    Lost,
+}
+
+impl ArchiveStatus {
+    pub(super) fn of(settings: ArchiveSettings, reports: &Reports) -> Self {
+        let node = elect(reports);
+        let report = node.and_then(|node| reports.get(&node)).cloned().unwrap_or_default();
+        let age_ms = newest_good(reports).map(|good| good.age_ms);
+        // After all nodes have restarted, the archiver has three intervals to find out.
+        let watched_ms = reports.values().map(|report| report.watched_ms).max().unwrap_or(0);
+        let is_late = age_ms.unwrap_or(watched_ms) > settings.every_ms.saturating_mul(STALE_INTERVALS);
+
+        Self {
+            enabled: true,
+            every_ms: Some(settings.every_ms),
+            keep_ms: Some(settings.keep_ms),
+            node,
+            place: report.place,
+            age_ms,
+            is_stale: is_late || node.is_none(),
+            last_point: report.last_point,
+            copying: report.copying,
+            error: report.error,
+            damage: report.damage,
+            warnings: differences(reports).into_iter().chain(report.upkeep_error).collect(),
+            rounds: report.rounds,
+        }
+    }
+
+    pub fn state_of(&self, ticket: RoundTicket) -> RoundState {
+        if self.node.is_none() || self.rounds.run != ticket.run {
+            RoundState::Lost
+        } else if self.rounds.ended < ticket.round {
+            RoundState::Pending
+        } else {
+            RoundState::Ended
+        }
+    }
+}
+
+/// The lowest id with a place. A busy node comes first, so that a node that returns wastes no copy of hours.
+pub(super) fn elect(reports: &Reports) -> Option<NodeId> {
+    let placed = reports.iter().filter(|(_, report)| report.place.is_some());
+    placed.min_by_key(|(node, report)| (!report.is_busy, **node)).map(|(node, _)| *node)
+}
+
+pub(super) fn newest_good(reports: &Reports) -> Option<GoodRound> {
+    reports.values().filter_map(|report| report.last_good).min_by_key(|good| good.age_ms)
+}
+
+/// Names the nodes that could not go on with the archive of the first.
+pub(super) fn differences(reports: &Reports) -> Vec<String> {
+    let mut placed = reports.iter().filter(|(_, report)| report.place.is_some());
+    let Some((first, model)) = placed.next() else { return Vec::new() };
+
+    let mut found = Vec::new();
+    for (node, report) in placed {
+        if report.place != model.place {
+            found.push(format!("nodes {first} and {node} differ in archive.to: give them the same place, or one none"));
+        } else if report.key_id.is_some() && model.key_id.is_some() && report.key_id != model.key_id {
+            found.push(format!("nodes {first} and {node} differ in archive.key_file: give them the same key"));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SETTINGS: ArchiveSettings = ArchiveSettings { every_ms: 10_000, keep_ms: 60_000 };
+
+    fn placed() -> ArchiverReport {
+        ArchiverReport { place: Some("s3://b".to_owned()), key_id: Some("k".to_owned()), ..ArchiverReport::default() }
+    }
+
+    fn status<const N: usize>(reports: [ArchiverReport; N]) -> ArchiveStatus {
+        ArchiveStatus::of(SETTINGS, &(1..).map(NodeId).zip(reports).collect())
+    }
+
+    #[test]
+    fn the_lowest_node_with_a_place_archives_once_no_other_is_busy() {
+        let nowhere = ArchiverReport::default;
+        assert_eq!(status([nowhere(), placed(), placed()]).node, Some(NodeId(2)));
+        assert_eq!(status([placed(), ArchiverReport { is_busy: true, ..placed() }]).node, Some(NodeId(2)));
+        assert!(status([nowhere()]).is_stale);
+    }
+
+    #[test]
+    fn a_restarted_archiver_has_the_age_that_others_know_or_three_intervals_to_find_it() {
+        let witness = |age_ms| ArchiverReport { last_good: Some(GoodRound { node: NodeId(1), age_ms }), ..placed() };
+        let judged = |status: ArchiveStatus| (status.age_ms, status.is_stale);
+
+        assert_eq!(judged(status([placed(), witness(9_000), witness(40_000)])), (Some(9_000), false));
+        assert_eq!(judged(status([placed(), witness(30_001)])), (Some(30_001), true));
+        assert_eq!(judged(status([placed(), placed()])), (None, false));
+        assert_eq!(judged(status([placed(), ArchiverReport { watched_ms: 30_001, ..placed() }])), (None, true));
+    }
+
+    #[test]
+    fn another_place_or_key_is_named() {
+        let elsewhere = ArchiverReport { place: Some("/srv".to_owned()), ..placed() };
+        let keyless = ArchiverReport { key_id: Some(String::new()), ..placed() };
+        let starting = ArchiverReport { key_id: None, ..placed() };
+
+        let warnings = status([placed(), elsewhere, keyless, starting, ArchiverReport::default()]).warnings;
+        assert_eq!(warnings.len(), 2);
+        assert!(warnings[0].contains("1 and 2 differ in archive.to"));
+        assert!(warnings[1].contains("1 and 3 differ in archive.key_file"));
+    }
+}

@@ -1,0 +1,76 @@
+//! What the nodes ask and tell each other about their part in the archive. Plain data, no behaviour.
+use model::NodeId;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Each is answered with the receiver's [`ArchiverReport`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArchiveQuestion {
+    State,
+    /// Try the receiver's place. The first node writes the marker, and the others must find it.
+    Probe {
+        is_first: bool,
+    },
+    /// Begin a round as soon as the running one ends.
+    BeginRound,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiverReport {
+    /// `None` if the node has no place, or is stopping.
+    pub place: Option<String>,
+    /// Tells keys apart, and nothing about them: empty without a key, and `None` until the node has read its key.
+    pub key_id: Option<String>,
+    /// A round or a whole copy is running, which a node with a lower id lets it finish.
+    pub is_busy: bool,
+    /// For how long the node has known that the archive is on.
+    pub watched_ms: u64,
+    /// The newest good round of any archiver that the node has heard of.
+    pub last_good: Option<GoodRound>,
+    pub rounds: RoundCount,
+    pub last_point: Option<StoredPoint>,
+    pub copying: Option<CopyProgress>,
+    pub error: Option<String>,
+    pub damage: Option<String>,
+    /// Why old generations stay, or a new one is not stored.
+    pub upkeep_error: Option<String>,
+}
+
+/// A round that left the archive whole and equal to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GoodRound {
+    pub node: NodeId,
+    /// The time since its moment. Unlike a time of day, this means the same on every node.
+    pub age_ms: u64,
+}
+
+/// The rounds of one process. A round stores a point, finds nothing new, or fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RoundCount {
+    /// Changes with the archiver, and with each of its starts.
+    pub run: u32,
+    /// How many rounds have begun.
+    pub begun: u64,
+    /// How many rounds have ended.
+    pub ended: u64,
+}
+
+/// A point of the archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StoredPoint {
+    /// The name of the point in the archive's place.
+    pub name: String,
+    /// The moment that the point shows, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// Whether the point lacks a partition, or its newest writes.
+    pub is_partial: bool,
+}
+
+/// How far a running copy is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CopyProgress {
+    /// The bytes that are copied, before compression.
+    pub bytes: u64,
+    /// An estimate of all bytes to copy.
+    pub total_bytes: u64,
+}
