@@ -10,5 +10,5 @@ mod restore;
 pub use cut::{Cut, LogEnd, Pause};
 pub use frame::Frame;
 pub use progress::Progress;
-pub use replay::Replay;
+pub use replay::{AppliedCopy, Replay};
 pub use restore::Restore;

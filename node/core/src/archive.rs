@@ -3,6 +3,29 @@
 mod archiver;
 mod status;
 
+mod chain;
+mod error;
+mod fetch;
+mod key;
+mod listing;
+mod names;
+mod pieces;
+mod place;
+mod point;
+mod prune;
+#[cfg(test)]
+mod stored_tests;
+mod writer;
+
+pub use chain::Chain;
+pub use error::{ChoiceError, FormatError, KeyError};
+pub use key::ArchiveKey;
+pub use listing::{Generation, Listing};
+pub use names::{GenerationName, PointName};
+pub use pieces::OnFrames;
+pub use place::{Archive, OnProgress, Progress, Step};
+pub use writer::PointWriter;
+
 pub use crate::peer::archive::{CopyProgress, RoundCount, StoredPoint};
 pub use archiver::{Archiver, ArchiverError};
 pub use status::{ArchiveStatus, RoundState, RoundTicket};

@@ -16,6 +16,34 @@ use crate::machine::Machine;
 use crate::snapshot::checkpoint;
 use crate::types::{invalid, log_id};
 
+/// A partition after some frames of its copy.
+pub struct AppliedCopy(Machine);
+
+impl Default for AppliedCopy {
+    fn default() -> Self {
+        Self(Machine::Partition(Box::default()))
+    }
+}
+
+impl AppliedCopy {
+    /// Returns the tag of an entry.
+    ///
+    /// # Errors
+    /// The frame is not of a partition's log that this build reads.
+    pub fn apply(&mut self, frame: Frame) -> io::Result<Option<Tag>> {
+        if frame.is_snapshot {
+            self.0 = Machine::Partition(Box::new(installed(frame)?));
+            return Ok(None);
+        }
+
+        let payload = payload_of(&frame)?;
+        let header = payload.header().map_err(|error| invalid("entry", error))?;
+        let applied = self.0.apply(log_id(frame.term, frame.index), header.leader_ts, &payload, &mut Out::default());
+        applied.map_err(|_| invalid("entry", format_args!("a newer Flotilla wrote number {}", frame.index)))?;
+        Ok(Some(header.tag))
+    }
+}
+
 /// The live batches of one copy.
 pub struct Replay<R> {
     input: R,
@@ -33,28 +61,19 @@ impl<R: BufRead + Seek> Replay<R> {
     /// # Errors
     /// The input fails, or is not a partition's log that this build reads.
     pub fn new(mut input: R) -> io::Result<Self> {
-        let mut machine = Machine::Partition(Box::default());
+        let mut applied = AppliedCopy::default();
         let mut relocations = BTreeMap::new();
         let mut position = 0;
         while let Some(frame) = Frame::read(&mut input)? {
             let begin = position;
             position += (HEAD_BYTES + frame.data.len()) as u64;
-            if frame.is_snapshot {
-                machine = Machine::Partition(Box::new(installed(frame)?));
-                continue;
+            let index = frame.index;
+            if applied.apply(frame)? == Some(Tag::Relocate) {
+                relocations.insert(index, begin);
             }
-
-            let payload = payload_of(&frame)?;
-            let header = payload.header().map_err(|error| invalid("entry", error))?;
-            if header.tag == Tag::Relocate {
-                relocations.insert(frame.index, begin);
-            }
-            let id = log_id(frame.term, frame.index);
-            let applied = machine.apply(id, header.leader_ts, &payload, &mut Out::default());
-            applied.map_err(|_| invalid("entry", format_args!("a newer Flotilla wrote number {}", frame.index)))?;
         }
 
-        let Machine::Partition(machine) = machine else { return Err(invalid("copy", "it is of no partition")) };
+        let Machine::Partition(machine) = applied.0 else { return Err(invalid("copy", "it is of no partition")) };
         let mut replay = Self { input, machine, relocations, place: None, ready: VecDeque::new() };
         replay.go_to(replay.log_start())?;
         Ok(replay)

@@ -32,6 +32,8 @@ pub enum Error {
     Damaged(Vec<String>),
     #[error("a newer Flotilla made this backup: restore it with that version or a later one")]
     Newer,
+    #[error("the folder holds one topic of an archive, and lacks {0}: restore that topic with --topic, or fetch all")]
+    NotFetched(String),
     #[error("the backup needs more nodes: {0}")]
     TooFewNodes(model::controller::Error),
     #[error("{path}: {error}")]
@@ -101,6 +103,7 @@ pub struct BackupFile {
     /// Topic and partition, for people.
     pub name: String,
     pub bytes: u64,
+    /// Empty if `archive fetch --topic` has passed over the file. So every release refuses to restore without it.
     pub sha256: String,
 }
 
@@ -206,6 +209,10 @@ impl BackupFolder {
 
     /// Reads the files of `parts`, and names all that are missing or changed. `progress` gets the bytes of each step.
     pub fn verify(&self, parts: &[(&GroupId, &BackupFile)], progress: &dyn Fn(u64)) -> Result<(), Error> {
+        if let Some((_, part)) = parts.iter().find(|(_, part)| part.sha256.is_empty()) {
+            return Err(Error::NotFetched(part.name.clone()));
+        }
+
         let mut faults = Vec::new();
         for &(group, part) in parts {
             let fault = match self.checksum(*group, progress) {

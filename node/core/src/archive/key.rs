@@ -1,0 +1,105 @@
+//! Seals bytes with ChaCha20-Poly1305, under a key of their own that HKDF-SHA256 derives (RFC 5869).
+//! Invariant: that key follows from the bytes themselves, so no key seals two texts, even if a cloned machine repeats
+//! its random numbers. The nonce can therefore be 0.
+
+use std::fs::File;
+use std::io::Read;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use bytes::Buf;
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
+
+use super::error::KeyError;
+
+const FILE_BYTES: RangeInclusive<usize> = 32..=65_536;
+const SALT_BYTES: usize = 32;
+
+/// The secret of an archive. It has no `Debug`.
+#[derive(Clone)]
+pub struct ArchiveKey([u8; 32]);
+
+impl ArchiveKey {
+    pub fn read(path: &Path) -> Result<Self, KeyError> {
+        let mut text = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(*FILE_BYTES.end() as u64 + 1).read_to_end(&mut text));
+        read.map_err(|error| KeyError::Unreadable { path: path.to_owned(), error })?;
+        Self::new(&text)
+    }
+
+    /// White space at the ends of `text` does not count.
+    pub fn new(text: &[u8]) -> Result<Self, KeyError> {
+        if !cfg!(feature = "tls") {
+            return Err(KeyError::NotBuilt);
+        }
+        let secret = text.trim_ascii();
+        if !FILE_BYTES.contains(&text.len()) || !FILE_BYTES.contains(&secret.len()) {
+            return Err(KeyError::Length);
+        }
+        Ok(Self(hmac(b"flotilla archive", &[secret])))
+    }
+
+    /// Tells keys apart, and nothing else of them.
+    pub fn id(&self) -> u64 {
+        (&hmac(&self.0, &[b"id\x01"])[..]).get_u64()
+    }
+
+    /// Gives salt | ciphertext | tag, which opens only in the same `context`. No context holds a zero byte.
+    pub(super) fn seal(&self, context: &str, mut text: Vec<u8>) -> Vec<u8> {
+        let salt = hmac(&self.0, &[b"salt", context.as_bytes(), b"\0", &text, b"\x01"]);
+        cipher::seal(&self.derive(&salt), context, &mut text);
+        [&salt[..], &text[..]].concat()
+    }
+
+    /// `None` if the key or the context is another, or a byte was changed.
+    pub(super) fn open(&self, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (salt, text) = sealed.split_at_checked(SALT_BYTES)?;
+        cipher::open(&self.derive(salt), context, text.to_vec())
+    }
+
+    fn derive(&self, salt: &[u8]) -> [u8; 32] {
+        hmac(&self.0, &[b"key", salt, b"\x01"])
+    }
+}
+
+/// HKDF's extraction, and with a last byte of 1 its expansion to 32 bytes.
+fn hmac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
+    parts.iter().for_each(|part| mac.update(part));
+    mac.finalize().into_bytes().into()
+}
+
+#[cfg(feature = "tls")]
+mod cipher {
+    use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+
+    fn cipher(key: &[u8; 32]) -> (LessSafeKey, Nonce) {
+        let key = UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has the cipher's length");
+        (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
+    }
+
+    pub fn seal(key: &[u8; 32], context: &str, text: &mut Vec<u8>) {
+        let (key, nonce) = cipher(key);
+        key.seal_in_place_append_tag(nonce, Aad::from(context), text).expect("the text is below 256 GiB");
+    }
+
+    pub fn open(key: &[u8; 32], context: &str, mut text: Vec<u8>) -> Option<Vec<u8>> {
+        let (key, nonce) = cipher(key);
+        let length = key.open_in_place(nonce, Aad::from(context), &mut text).ok()?.len();
+        text.truncate(length);
+        Some(text)
+    }
+}
+
+/// The simulation must not link ring.
+#[cfg(not(feature = "tls"))]
+mod cipher {
+    pub fn seal(_: &[u8; 32], _: &str, _: &mut Vec<u8>) {
+        unreachable!("this build makes no key");
+    }
+
+    pub fn open(_: &[u8; 32], _: &str, _: Vec<u8>) -> Option<Vec<u8>> {
+        None
+    }
+}

@@ -1,0 +1,215 @@
+//! Reads the frames of one point from the packs of its chain, oldest first. Neighbouring pieces share a request.
+//! Invariants: memory holds `REQUESTS_MAX` points and as many ranges; no frame leaves before its hash is checked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use model::GroupId;
+
+use super::chain::{Chain, REQUESTS_MAX, ReadPoint, generation_of};
+use super::error::{CHANGED, FormatError};
+use super::listing::{Generation, Listing};
+use super::names::PointName;
+use super::place::{Archive, OnProgress, Progress, Step};
+use super::point::{Piece, blocking};
+use crate::backup::{BackupFile, Manifest};
+
+/// What one request reads, unless a single piece is larger.
+const RANGE_BYTES_MAX: u64 = 4 << 20;
+/// Reading past so many unwanted bytes is cheaper than another request.
+const GAP_BYTES_MAX: u64 = 64 << 10;
+
+/// Takes the next bytes of a group's copy, which may end inside a frame. It may block.
+pub type OnFrames<'a> = &'a mut (dyn FnMut(GroupId, &[u8]) -> Result<(), FormatError> + Send);
+
+/// A point whose chain has been read.
+pub(super) struct OpenPoint<'a> {
+    archive: &'a Archive,
+    generation: &'a Generation,
+    pub name: &'a PointName,
+    /// Has the unconfirmed frames as those of one more point.
+    pub chain: Chain,
+    progress: OnProgress<'a>,
+}
+
+/// Which pieces are read besides those that are wanted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Others {
+    Skipped,
+    Checked,
+}
+
+struct Request {
+    pack: String,
+    /// The id of the pack's point.
+    point: u64,
+    range: Range<u64>,
+    pieces: Vec<GroupPiece>,
+}
+
+struct GroupPiece {
+    group: GroupId,
+    piece: Piece,
+    is_wanted: bool,
+}
+
+impl Archive {
+    /// Checks every object that `point` stands on, and gives the frames of its groups to `take`. The manifest has no
+    /// checksums.
+    pub async fn read_back(
+        &self,
+        listing: &Listing,
+        point: &PointName,
+        take: OnFrames<'_>,
+        progress: OnProgress<'_>,
+    ) -> Result<Manifest, FormatError> {
+        let open = self.open(listing, point, Others::Checked, progress).await?;
+        open.read(&open.chain.group_ids(), Others::Checked, take).await?;
+        Ok(open.manifest())
+    }
+
+    pub(super) async fn open<'a>(
+        &'a self,
+        listing: &'a Listing,
+        name: &'a PointName,
+        others: Others,
+        progress: OnProgress<'a>,
+    ) -> Result<OpenPoint<'a>, FormatError> {
+        let generation = generation_of(listing, name)?;
+        let mut chain = self.read_chain(generation, name, others == Others::Checked, progress).await?;
+        let unconfirmed = std::mem::take(&mut chain.rest.unconfirmed);
+        chain.add(name.number + 1, &unconfirmed);
+        Ok(OpenPoint { archive: self, generation, name, chain, progress })
+    }
+}
+
+impl OpenPoint<'_> {
+    pub fn manifest(&self) -> Manifest {
+        let mut parts = BTreeMap::new();
+        for (id, group) in &self.chain.groups {
+            parts.insert(*id, BackupFile { name: group.name.clone(), bytes: group.bytes, sha256: String::new() });
+        }
+        Manifest {
+            format: if self.name.is_partial { Manifest::FORMAT_PARTIAL } else { Manifest::FORMAT },
+            version: self.chain.rest.version.clone(),
+            cluster_id: self.generation.name.cluster_id.clone(),
+            time: Timestamp::from_second(self.name.time().as_second()).unwrap_or_default().to_string(),
+            parts,
+            deleted: self.chain.rest.deleted.clone(),
+            left_out: self.chain.rest.left_out.clone(),
+            lacks_security: false,
+        }
+    }
+
+    /// Reads the points a second time, since all their pieces would not fit into memory.
+    pub async fn read(
+        &self,
+        groups: &BTreeSet<GroupId>,
+        others: Others,
+        take: OnFrames<'_>,
+    ) -> Result<(), FormatError> {
+        let (names, total) = self.extent(groups, others);
+        let mut done = 0;
+        for some in names.chunks(REQUESTS_MAX) {
+            let mut requests = Vec::new();
+            for read in self.archive.read_points(self.generation, some).await {
+                requests.extend(self.requests(&read?, groups, others)?);
+            }
+
+            for some in requests.chunks(REQUESTS_MAX) {
+                let mut reads = Vec::new();
+                for request in some {
+                    reads.push(self.archive.get(&request.pack, request.range.clone()));
+                }
+                let answers = join_all(reads).await;
+                for (request, bytes) in some.iter().zip(answers) {
+                    let bytes = bytes?;
+                    done += blocking(|| self.unpack(request, &bytes, &mut *take))?;
+                    (self.progress)(Progress { step: Step::Frames, done, total });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The points that may have pieces to read, and the bytes of those pieces' frames.
+    fn extent(&self, groups: &BTreeSet<GroupId>, others: Others) -> (Vec<&PointName>, u64) {
+        let mut names = self.generation.ancestry(self.name);
+        if others == Others::Checked {
+            return (names, self.chain.bytes);
+        }
+        let wanted = Vec::from_iter(groups.iter().filter_map(|id| self.chain.groups.get(id)));
+        let last = self.name.number;
+        names.retain(|name| wanted.iter().any(|group| (group.since.min(last)..=group.until).contains(&name.number)));
+        (names, wanted.iter().map(|group| group.bytes).sum())
+    }
+
+    fn requests(
+        &self,
+        read: &ReadPoint<'_>,
+        groups: &BTreeSet<GroupId>,
+        others: Others,
+    ) -> Result<Vec<Request>, FormatError> {
+        let number = read.name.number;
+        // The unconfirmed frames of an earlier point have no number, and so are in no copy.
+        let unconfirmed = if number == self.name.number { Some(number + 1) } else { None };
+        let mut pieces = Vec::new();
+        for (number, changes) in [(Some(number), &read.point.changes), (unconfirmed, &read.point.unconfirmed)] {
+            for (&group, change) in changes {
+                let copy = self.chain.groups.get(&group).filter(|_| groups.contains(&group));
+                let is_wanted = copy.is_some_and(|copy| number >= Some(copy.since));
+                if is_wanted || others == Others::Checked {
+                    pieces.extend(change.pieces.iter().map(|piece| GroupPiece {
+                        group,
+                        piece: piece.clone(),
+                        is_wanted,
+                    }));
+                }
+            }
+        }
+        // The pieces of each group were written in their order.
+        pieces.sort_by_key(|one| (one.piece.pack, one.piece.offset));
+
+        let mut requests: Vec<Request> = Vec::new();
+        for one in pieces {
+            let range = u64::from(one.piece.offset)..one.piece.end();
+            match requests.last_mut() {
+                Some(request) if request.reaches(&one.piece) => {
+                    request.range.end = range.end;
+                    request.pieces.push(one);
+                }
+                _ => {
+                    let pack = read.pack(self.generation, one.piece.pack as usize)?;
+                    requests.push(Request { pack, point: read.name.id, range, pieces: vec![one] });
+                }
+            }
+        }
+        Ok(requests)
+    }
+
+    /// Returns the bytes of the frames.
+    fn unpack(&self, request: &Request, bytes: &[u8], take: OnFrames<'_>) -> Result<u64, FormatError> {
+        let mut unpacked = 0;
+        for GroupPiece { group, piece, is_wanted } in &request.pieces {
+            let start = piece.offset as usize - request.range.start as usize;
+            let context = Piece::context(&self.generation.name, request.point, *group);
+            let stored = bytes.get(start..start + piece.length as usize);
+            let frames = stored.and_then(|stored| piece.decode(self.archive.key.as_ref(), &context, stored));
+            let frames = frames.ok_or_else(|| FormatError::damaged(&request.pack, CHANGED))?;
+            if *is_wanted {
+                take(*group, &frames)?;
+            }
+            unpacked += frames.len() as u64;
+        }
+        Ok(unpacked)
+    }
+}
+
+impl Request {
+    fn reaches(&self, next: &Piece) -> bool {
+        let is_near = (self.range.end..=self.range.end + GAP_BYTES_MAX).contains(&u64::from(next.offset));
+        self.pieces[0].piece.pack == next.pack && is_near && next.end() - self.range.start <= RANGE_BYTES_MAX
+    }
+}

@@ -1,0 +1,1 @@
+//! The stored format, on a store in memory.
