@@ -287,7 +287,7 @@ fn mix(state: u64, word: u64) -> u64 {
 
 /// Chains one entry to the digest. A batch counts by its header, which holds the CRC of the rest; commands and metadata
 /// count whole. Blank and membership entries count by log id and tag, since consensus encodes their bodies.
-fn digest(before: u64, at: At, header: Option<&Header>, payload: &Payload) -> u64 {
+pub fn digest(before: u64, at: At, header: Option<&Header>, payload: &Payload) -> u64 {
     let chained = mix(mix(before, at.index), at.term);
     match header.map(|header| (header.tag, header.version)) {
         Some((tag @ (Tag::Blank | Tag::Membership), _)) => mix(chained, tag as u64),

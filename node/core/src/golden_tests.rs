@@ -1,5 +1,6 @@
 //! Golden bytes of what nodes say to each other, and of the one row that they store themselves (`tests/golden.rs`).
 //! The number of a folder is that of the peer format, or of the folder format.
+mod backups;
 mod control;
 mod frames;
 mod membership;

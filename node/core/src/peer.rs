@@ -1,6 +1,7 @@
 //! Communication between nodes: one listener, up to five outgoing connections (lanes) per node, heartbeats, and
 //! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
 //! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
+pub mod backups;
 pub mod channels;
 pub mod clients;
 pub mod clock;
@@ -173,7 +174,12 @@ impl Peers {
     pub(crate) fn ask(&self, to: NodeId, question: &Question) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let head = question.encode();
         let request = Frame { kind: Kind::Request, service: Service::Ask, id: 0, group: 0, head, body: Vec::new() };
-        let answer = self.pair(to).control.request(request);
+        let pair = self.pair(to);
+        let link = match question.has_large_answer() {
+            true => pair.snapshot.get_or_init(|| self.link(to, hello::Lane::Snapshot)),
+            false => &pair.control,
+        };
+        let answer = link.request(request);
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 

@@ -131,6 +131,8 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::Closed(cluster.close_connection_here(ClientScope::All, &name, &why))
         }
 
+        Question::Backup(id, step) => rooms.backups.answer(id, step.0).await?,
+
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await),
         Question::ConsumerGroup(id) => {

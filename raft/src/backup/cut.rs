@@ -36,13 +36,14 @@ pub struct Cut {
     last: u64,
     /// The last entry, applied or not. `None` in a cut of the past, and if that entry cannot be read.
     log_end: Option<Position>,
+    digest: Option<u64>,
     hides_security: bool,
     content: Content,
 }
 
 /// A copy up to the end of a replica's log. Only a leader with a majority can tell which of the unapplied entries were
 /// acknowledged, so a copy without such a leader takes them all.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
     /// The term of the last entry.
     pub term: u64,
@@ -75,6 +76,11 @@ impl Cut {
             Some(data) => Content::State { term: last.term, data },
             None => Content::log(&state),
         };
+        let digest = match &content {
+            Content::State { data, .. } => Some(u64::from(crc32c::crc32c(data))),
+            Content::Log { is_catching_up: true, .. } => None,
+            Content::Log { .. } => state.digest().map(|log| log.digest),
+        };
         drop(state);
 
         // A log whose end cannot be read still gives its applied entries.
@@ -84,7 +90,7 @@ impl Cut {
             }
             _ => last,
         });
-        (Self { group: group.clone(), last: last.index, log_end, hides_security: false, content }, pause)
+        (Self { group: group.clone(), last: last.index, log_end, digest, hides_security: false, content }, pause)
     }
 
     /// Leaves the users, the rules, the CA and the switches out of the controller's frames.
@@ -111,7 +117,26 @@ impl Cut {
         }
 
         let content = Content::log(&state);
-        Some(Self { group: group.clone(), last: *indexes.end(), log_end: None, hides_security: false, content })
+        let last = *indexes.end();
+        Some(Self { group: group.clone(), last, log_end: None, digest: None, hides_security: false, content })
+    }
+
+    /// Drops the cut, and starts a purge that it has held back. Unlike [`Group::purge`], this does not count against a
+    /// slow follower, so it may be called at any rate.
+    pub fn release(self: Arc<Self>) {
+        let group = self.group.clone();
+        drop(self);
+        let state = group.published().read();
+        if state.purge_target(state.checkpoints.base()).is_some() {
+            group.published().snapshot_due.notify_one();
+        }
+    }
+
+    /// Tells the applied entries from those of another history: a partition's digest, which [`Frame::chained_to`]
+    /// continues, or a checksum of a state. `None` in a cut of the past. Also `None` while the replica is catching up:
+    /// its checkpoint claims to be complete at the end of the cut, so no entry may follow.
+    pub fn digest(&self) -> Option<u64> {
+        self.digest
     }
 
     /// The indexes of the frames that hold the applied entries.

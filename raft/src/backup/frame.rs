@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use model::command::Payload;
 use model::controller::Snapshot;
 use model::coordinator::CoordinatorMachine;
-use model::partition::PartitionMachine;
+use model::partition::{self, PartitionMachine};
 use model::{At, Out};
 use storage::codec;
 
@@ -38,7 +38,7 @@ impl Frame {
         Self { is_snapshot: true, term, index, data }
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub fn write(&self, out: &mut Vec<u8>) {
         out.put_u8(if self.is_snapshot { SNAPSHOT } else { ENTRY });
         out.put_u64(self.term);
         out.put_u64(self.index);
@@ -70,6 +70,16 @@ impl Frame {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(Some(Self { is_snapshot, term, index, data: data.into() }))
+    }
+
+    /// A partition's digest after this entry, given the digest before it.
+    ///
+    /// # Errors
+    /// The frame holds no entry.
+    pub fn chained_to(&self, before: u64) -> io::Result<u64> {
+        let payload = Payload::from_bytes(self.data.clone()).map_err(|error| invalid("entry", error))?;
+        let at = At { index: self.index, term: self.term, leader_ts: 0 };
+        Ok(partition::digest(before, at, payload.header().ok().as_ref(), &payload))
     }
 
     /// Decodes the controller's frame.

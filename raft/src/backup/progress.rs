@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::Group;
 
 /// How far a replica has come.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub replica: ReplicaId,
     pub term: u64,

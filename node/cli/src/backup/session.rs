@@ -2,89 +2,85 @@
 //! Invariant: while the session lasts, no node takes the backup for abandoned, however long the target's disk blocks.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use model::{GroupId, NodeId};
-use node_core::backup::{Indexes, NodeCut};
+use node_core::backup::{Indexes, KEEP_INTERVAL, NodeCut, NodeError, NodeReply, Session};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::discover::Nodes;
+use crate::http::{NotAllowed, NotCaughtUp};
 use crate::{delete, http, post};
 
-pub const RETRY: Duration = Duration::from_secs(1);
-/// How often a request that changes nothing is sent.
-const TRIES: u32 = 3;
-/// A node ends a backup after a minute without a request.
-const KEEP_EVERY: Duration = Duration::from_secs(10);
-
-pub struct Session {
+pub struct HttpSession {
     id: u64,
-    pub nodes: Nodes,
+    addresses: BTreeMap<NodeId, String>,
     /// They run on other threads than the one that writes the files.
     _keepers: JoinSet<()>,
 }
 
-impl Session {
-    pub fn new(nodes: Nodes) -> Self {
+impl HttpSession {
+    pub fn new(addresses: BTreeMap<NodeId, String>) -> Self {
         let id = rand::random();
         let mut keepers = JoinSet::new();
-        for address in nodes.addresses.values() {
+        for address in addresses.values() {
             keepers.spawn(keep(address.clone(), id));
         }
-        Self { id, nodes, _keepers: keepers }
+        Self { id, addresses, _keepers: keepers }
     }
 
-    /// Pauses every node, and only then resumes any.
-    pub async fn cut(&self) -> anyhow::Result<BTreeMap<NodeId, NodeCut>> {
-        self.tell_all::<IgnoredAny>("pause").await?;
-        self.tell_all("resume").await
-    }
-
-    async fn tell_all<T: DeserializeOwned>(&self, step: &str) -> anyhow::Result<BTreeMap<NodeId, T>> {
-        let path = &format!("/v1/backups/{}/{step}", self.id);
-        let told = self.nodes.addresses.iter().map(|(node, address)| async move {
-            let response = post(address, path, &json!({})).await?;
-            ensure!(response.status != 404, "node {node} runs a version without backups: upgrade it");
-            Ok((*node, response.json().with_context(|| format!("node {node}"))?))
-        });
-        join_all(told).await.into_iter().collect()
-    }
-
-    /// Frames from index `from` on; `None` if the group's topic was deleted.
-    pub async fn read(&self, node: NodeId, group: GroupId, from: u64) -> anyhow::Result<Option<Bytes>> {
-        let path = piece_path(self.id, group, from);
-        retried(async || http::download(&self.nodes.addresses[&node], &path).await).await
-    }
-
-    /// The indexes of the cut with which `node` can show the `wanted` ones.
-    pub async fn stand_in(&self, node: NodeId, group: GroupId, wanted: Indexes) -> anyhow::Result<Indexes> {
-        let path = format!("/v1/backups/{}/rafts/{group}", self.id);
-        post(&self.nodes.addresses[&node], &path, &json!(wanted)).await?.json()
-    }
-
-    /// A node that misses this request ends the backup after a timeout.
-    pub async fn end(&self) {
-        let path = format!("/v1/backups/{}", self.id);
-        let body = json!({});
-        join_all(self.nodes.addresses.values().map(|address| delete(address, &path, &body))).await;
+    async fn tell<T: DeserializeOwned>(&self, node: NodeId, step: &'static str) -> anyhow::Result<T> {
+        let path = format!("/v1/backups/{}/{step}", self.id);
+        let response = post(&self.addresses[&node], &path, &json!({})).await?;
+        ensure!(response.status != 404, "node {node} runs a version without backups: upgrade it");
+        response.json().with_context(|| format!("node {node}"))
     }
 }
 
-/// Repeats a request that changes nothing, since one failure says little.
-pub async fn retried<T>(request: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    for _ in 1..TRIES {
-        if let Ok(response) = request().await {
-            return Ok(response);
-        }
-        sleep(RETRY).await;
+impl Session for HttpSession {
+    fn pause(&self, node: NodeId) -> NodeReply<'_, ()> {
+        self.tell::<IgnoredAny>(node, "pause").map_ok(drop).map_err(node_error).boxed()
     }
-    request().await
+
+    fn resume(&self, node: NodeId) -> NodeReply<'_, NodeCut> {
+        self.tell::<NodeCut>(node, "resume").map_err(node_error).boxed()
+    }
+
+    fn read(&self, node: NodeId, group: GroupId, from: u64) -> NodeReply<'_, Option<Bytes>> {
+        let path = piece_path(self.id, group, from);
+        Box::pin(async move { http::download(&self.addresses[&node], &path).await.map_err(node_error) })
+    }
+
+    fn stand_in(&self, node: NodeId, group: GroupId, wanted: Indexes) -> NodeReply<'_, Indexes> {
+        let path = format!("/v1/backups/{}/rafts/{group}", self.id);
+        let body = json!(wanted);
+        Box::pin(async move {
+            post(&self.addresses[&node], &path, &body)
+                .await
+                .and_then(|response| response.json::<Indexes>())
+                .map_err(node_error)
+        })
+    }
+
+    fn end(&self, node: NodeId) -> BoxFuture<'_, ()> {
+        let path = format!("/v1/backups/{}", self.id);
+        Box::pin(async move { drop(delete(&self.addresses[&node], &path, &json!({})).await) })
+    }
+}
+
+pub fn node_error(error: anyhow::Error) -> NodeError {
+    let words = format!("{error:#}");
+    if error.is::<NotAllowed>() {
+        NodeError::Final(words)
+    } else if error.is::<NotCaughtUp>() {
+        NodeError::NotCaughtUp(words)
+    } else {
+        NodeError::Passing(words)
+    }
 }
 
 fn piece_path(id: u64, group: GroupId, from: u64) -> String {
@@ -95,7 +91,7 @@ fn piece_path(id: u64, group: GroupId, from: u64) -> String {
 async fn keep(address: String, id: u64) {
     let path = piece_path(id, GroupId::CONTROLLER, u64::MAX);
     loop {
-        sleep(KEEP_EVERY).await;
+        sleep(KEEP_INTERVAL).await;
         drop(http::get(&address, &path).await);
     }
 }

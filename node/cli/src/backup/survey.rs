@@ -1,42 +1,24 @@
 //! Finds what stands in the way of a backup, and why, from pages that cost clients nothing.
-//! The survey only saves a pause that would be in vain: what a backup holds is decided by the cuts (`plan`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use model::{GroupId, NodeId};
 use node_admin::views::Cluster;
+use node_core::backup::{self, Look, NodeReply, Obstacle, Obstacles, retried};
 use node_core::cluster::{GroupReport, NodeReport};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
 
-use super::session::{RETRY, retried};
+use super::session::{HttpSession, node_error};
 use crate::discover::Nodes;
-use crate::{get, output};
+use crate::get;
 
-/// How long a backup waits for an election, or for a node that restarts.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a partial backup waits for nodes that are down: they may just not have been heard yet.
-const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A pause fails during an election.
+const PAUSES_MAX: u32 = 15;
 
-pub type Obstacles = BTreeMap<GroupId, Obstacle>;
-
-/// Why a Raft group cannot be copied whole.
-pub struct Obstacle {
-    pub name: String,
-    pub cause: String,
-    /// Too many of its nodes are down, so no election helps.
-    is_lasting: bool,
-}
-
-pub struct Survey<'a> {
-    admin: &'a str,
-    began: Instant,
-    /// The groups of the first look. Where clients keep creating queues, some new group always lacks a leader.
-    required: Option<BTreeSet<GroupId>>,
-}
+/// The cluster behind the list of `--admin`.
+pub struct AdminPorts(pub String);
 
 /// What is read of `/v1/topics`.
 #[derive(Deserialize)]
@@ -59,80 +41,70 @@ struct Queue {
 }
 
 /// The nodes and their replicas at one look.
-struct Look<'a> {
+struct Pages<'a> {
     answering: &'a Nodes,
     members: Vec<NodeReport>,
     replicas: BTreeMap<GroupId, BTreeMap<NodeId, GroupReport>>,
 }
 
-impl<'a> Survey<'a> {
-    pub fn new(admin: &'a str) -> Self {
-        Self { admin, began: Instant::now(), required: None }
+impl backup::Nodes for AdminPorts {
+    fn pauses_max(&self) -> u32 {
+        PAUSES_MAX
     }
 
-    /// The nodes that answer, and the obstacles that waiting does not remove.
-    pub async fn settled(&mut self, is_partial: bool) -> anyhow::Result<(Nodes, Obstacles)> {
-        let mut has_told = false;
-        loop {
-            let admin = self.admin;
-            let nodes = retried(async || Nodes::answering(admin).await).await?;
-            let mut found = self.obstacles(&nodes).await;
+    fn look<'a>(&'a self, required: &'a mut Option<BTreeSet<GroupId>>) -> NodeReply<'a, Look> {
+        Box::pin(async move {
+            let answering = retried(|| Nodes::answering(&self.0)).await.map_err(node_error)?;
+            let mut found = obstacles(&answering, required).await;
             if found.is_err() {
-                found = self.obstacles(&nodes).await;
+                found = obstacles(&answering, required).await;
             }
             // What the pages do not show, the pause will.
             let obstacles = found.unwrap_or_default();
 
-            let is_hopeless = is_partial && obstacles.values().all(|obstacle| obstacle.is_lasting);
-            let patience = if is_hopeless { DOWN_NODE_TIMEOUT } else { LEADER_TIMEOUT };
-            let waited = self.began.elapsed();
-            let Some(first) = obstacles.values().next().filter(|_| waited < patience) else {
-                return Ok((nodes, obstacles));
-            };
-            if !has_told && waited >= RETRY {
-                output::note(format!("waiting for {}: {}", first.name, first.cause));
-                has_told = true;
-            }
-            sleep(RETRY).await;
-        }
-    }
-
-    async fn obstacles(&mut self, nodes: &Nodes) -> anyhow::Result<Obstacles> {
-        let Some(any) = nodes.addresses.values().next() else { return Ok(Obstacles::new()) };
-        let topics: Vec<Topic> = page(any, "/v1/topics").await?;
-        let look = Look::take(nodes, any).await?;
-
-        let mut obstacles = Obstacles::new();
-        let controller = look.replicas.get(&GroupId::CONTROLLER).and_then(|replicas| replicas.values().next());
-        let voters = controller.map(|replica| replica.voters.clone()).unwrap_or_default();
-        if let Some(obstacle) = look.obstacle(GroupId::CONTROLLER, "controller".to_owned(), &voters) {
-            obstacles.insert(GroupId::CONTROLLER, obstacle);
-        }
-
-        let groups = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.group);
-        let required = self.required.get_or_insert_with(|| groups.collect());
-        for topic in &topics {
-            for (index, Partition { group, replicas }) in topic.partitions.iter().enumerate() {
-                if required.contains(group)
-                    && let Some(obstacle) = look.obstacle(*group, format!("{}-{index}", topic.name), replicas)
-                {
-                    obstacles.insert(*group, obstacle);
-                }
-            }
-        }
-
-        // A restore ends exclusive queues, so a backup does not need them. The page is slow while leaders are missing.
-        if !obstacles.is_empty() {
-            let queues: Vec<Queue> = page(any, "/v1/queues").await.unwrap_or_default();
-            for queue in queues.iter().filter(|queue| queue.exclusive) {
-                obstacles.remove(&queue.group);
-            }
-        }
-        Ok(obstacles)
+            let Nodes { cluster_id, addresses, silent } = answering;
+            let nodes = addresses.keys().copied().collect();
+            Ok(Look { cluster_id, nodes, own: None, silent, obstacles, session: Box::new(HttpSession::new(addresses)) })
+        })
     }
 }
 
-impl<'a> Look<'a> {
+async fn obstacles(nodes: &Nodes, required: &mut Option<BTreeSet<GroupId>>) -> anyhow::Result<Obstacles> {
+    let Some(any) = nodes.addresses.values().next() else { return Ok(Obstacles::new()) };
+    let topics: Vec<Topic> = page(any, "/v1/topics").await?;
+    let pages = Pages::take(nodes, any).await?;
+
+    let mut obstacles = Obstacles::new();
+    let controller = pages.replicas.get(&GroupId::CONTROLLER).and_then(|replicas| replicas.values().next());
+    let voters = controller.map(|replica| replica.voters.clone()).unwrap_or_default();
+    if let Some(obstacle) = pages.obstacle(GroupId::CONTROLLER, "controller".to_owned(), &voters) {
+        obstacles.insert(GroupId::CONTROLLER, obstacle);
+    }
+
+    let required = required.get_or_insert_with(|| {
+        topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.group).collect()
+    });
+    for topic in &topics {
+        for (index, Partition { group, replicas }) in topic.partitions.iter().enumerate() {
+            if required.contains(group)
+                && let Some(obstacle) = pages.obstacle(*group, format!("{}-{index}", topic.name), replicas)
+            {
+                obstacles.insert(*group, obstacle);
+            }
+        }
+    }
+
+    // A restore ends exclusive queues, so a backup does not need them. The page is slow while leaders are missing.
+    if !obstacles.is_empty() {
+        let queues: Vec<Queue> = page(any, "/v1/queues").await.unwrap_or_default();
+        for queue in queues.iter().filter(|queue| queue.exclusive) {
+            obstacles.remove(&queue.group);
+        }
+    }
+    Ok(obstacles)
+}
+
+impl<'a> Pages<'a> {
     async fn take(answering: &'a Nodes, any: &str) -> anyhow::Result<Self> {
         let members = page::<Cluster>(any, "/v1/cluster").await?.nodes;
         let pages = answering.addresses.values().map(|address| page::<Vec<GroupReport>>(address, "/v1/rafts"));

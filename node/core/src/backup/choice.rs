@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use model::{GroupId, NodeId};
 use raft::backup::Progress;
 
-use super::source::{Indexes, NodeCut, ReplicaCut};
+use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
 
 /// The replica to copy, and how far.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,8 @@ mod tests {
 
     fn follower(node: u32, applied: u64, term: u64, last: u64) -> ReplicaCut {
         let progress = Progress { replica: replica(node), term, applied, leads: None };
-        ReplicaCut { progress, indexes: 0..=applied, bytes: 0, log_end: Some(LogEnd { term, indexes: 0..=last }) }
+        let log_end = Some(LogEnd { term, indexes: 0..=last });
+        ReplicaCut { progress, indexes: 0..=applied, bytes: 0, log_end, digest: None }
     }
 
     /// The chosen node, and the last index of its copy.

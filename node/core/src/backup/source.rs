@@ -2,26 +2,26 @@
 //! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after
 //! `IDLE_MAX`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::GroupId;
 use model::controller::Image;
 use parking_lot::Mutex;
-use raft::backup::{Cut, LogEnd, Pause, Progress};
-use serde::{Deserialize, Serialize};
+use raft::backup::{Cut, Pause, Progress};
 use tokio::time::{Instant, sleep_until, timeout_at};
-use utoipa::ToSchema;
 
 use crate::access::{self, Caller, RequiredAccess};
 use crate::cluster::Cluster;
+use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
 
 /// Clients get no acknowledgement during a pause.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Retention frees no space while cuts exist.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How often a caller shows each node that the backup goes on.
+pub const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Each backup keeps a copy of the metadata and of the consumer groups in memory.
 const BACKUPS_MAX: usize = 4;
 const READ_BYTES: usize = 4 << 20;
@@ -44,36 +44,9 @@ pub enum BackupError {
     Unreadable(#[from] std::io::Error),
 }
 
-/// What a node held while it paused.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct NodeCut {
-    /// The time, in milliseconds since 1970.
-    pub wall_ms: i64,
-    /// The names of all Raft groups in the node's metadata.
-    #[schema(value_type = BTreeMap<String, String>)]
-    pub names: BTreeMap<GroupId, String>,
-    /// The position and size of each replica on the node, by Raft group.
-    #[schema(value_type = BTreeMap<String, serde_json::Value>)]
-    pub replicas: BTreeMap<GroupId, ReplicaCut>,
-    /// The Raft groups that end with an exclusive queue, and so with a restore.
-    #[serde(default)]
-    #[schema(value_type = Vec<u32>)]
-    pub exclusive: BTreeSet<GroupId>,
-    /// The users, the CA and the switches are left out of the metadata, because no administrator asked.
-    #[serde(default)]
-    pub lacks_security: bool,
-    /// The names of the Raft groups that only unapplied entries of the node's controller create.
-    #[serde(default)]
-    #[schema(value_type = BTreeMap<String, String>)]
-    pub unapplied_names: BTreeMap<GroupId, String>,
-    /// The Raft groups whose replica the node has yet to open, as after its start.
-    #[serde(default)]
-    #[schema(value_type = Vec<u32>)]
-    pub opening: BTreeSet<GroupId>,
-}
-
 impl NodeCut {
-    fn add_names(&mut self, image: &Image, is_applied: bool) {
+    pub(super) fn add_names(&mut self, image: &Image, is_applied: bool) {
+        self.names.insert(GroupId::CONTROLLER, "controller".to_owned());
         for topic in image.topics.values() {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let name = format!("{}-{index}", topic.name);
@@ -89,31 +62,6 @@ impl NodeCut {
             }
         }
     }
-}
-
-/// A range of a Raft log.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
-pub struct Indexes {
-    /// The index of the first frame.
-    pub first: u64,
-    /// The index of the last frame.
-    pub last: u64,
-}
-
-impl From<&RangeInclusive<u64>> for Indexes {
-    fn from(range: &RangeInclusive<u64>) -> Self {
-        Self { first: *range.start(), last: *range.end() }
-    }
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ReplicaCut {
-    pub progress: Progress,
-    pub indexes: RangeInclusive<u64>,
-    pub bytes: u64,
-    /// `None` if the node offers only applied entries, as release 0.2.0 does.
-    #[serde(default)]
-    pub log_end: Option<LogEnd>,
 }
 
 struct Backup {
@@ -135,7 +83,7 @@ struct Paused {
 /// The backups that this node takes part in, by the id that their callers chose. Cheap to clone.
 #[derive(Clone)]
 pub struct Backups {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     running: Arc<Mutex<BTreeMap<u64, Backup>>>,
 }
 
@@ -149,8 +97,12 @@ impl Backups {
     /// # Errors
     /// `TooMany`, or `TooSlow` behind the pause of another backup.
     pub async fn pause(&self, caller: &Caller, id: u64) -> Result<(), BackupError> {
+        self.pause_within(caller, id, PAUSE_MAX).await
+    }
+
+    pub(super) async fn pause_within(&self, caller: &Caller, id: u64, limit: Duration) -> Result<(), BackupError> {
         let has_secrets = self.cluster.access().allows(caller, RequiredAccess::SEE_SECURITY).is_ok();
-        let expires = Instant::now() + PAUSE_MAX;
+        let expires = Instant::now() + limit;
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
         let running = self.cluster.rafts();
@@ -166,7 +118,13 @@ impl Backups {
             let Some(progress) = Progress::of(group).filter(|now| now.applied == *cut.indexes().end()) else {
                 continue;
             };
-            let replica = ReplicaCut { progress, indexes: cut.indexes(), bytes: cut.bytes(), log_end: cut.log_end() };
+            let replica = ReplicaCut {
+                progress,
+                indexes: cut.indexes(),
+                bytes: cut.bytes(),
+                log_end: cut.log_end(),
+                digest: cut.digest(),
+            };
             paused.report.replicas.insert(group.id(), replica);
             cuts.insert(group.id(), Arc::new(cut));
         }
@@ -191,6 +149,12 @@ impl Backups {
     /// # Errors
     /// `TooSlow`: the pause has ended by itself, and the backup with it.
     pub async fn resume(&self, id: u64) -> Result<NodeCut, BackupError> {
+        let report = self.resume_quietly(id).await?;
+        tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
+        Ok(report)
+    }
+
+    pub(super) async fn resume_quietly(&self, id: u64) -> Result<NodeCut, BackupError> {
         let paused = self.running.lock().get_mut(&id).and_then(|backup| {
             backup.expires = Instant::now() + IDLE_MAX;
             Some((backup.paused.take()?, backup.has_secrets))
@@ -203,7 +167,6 @@ impl Backups {
         }
         drop(pauses);
         report.wall_ms = self.cluster.clock().wall_ms();
-        report.names.insert(GroupId::CONTROLLER, "controller".to_owned());
         report.add_names(&image, true);
         let mut has_security = image.security().changes > 0;
 
@@ -221,7 +184,6 @@ impl Backups {
             }
         }
         report.lacks_security = has_security && !has_secrets;
-        tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
         Ok(report)
     }
 
@@ -231,8 +193,7 @@ impl Backups {
     /// # Errors
     /// `NotHeld` or `TooMany`.
     pub fn stand_in(&self, id: u64, group: GroupId, wanted: Indexes) -> Result<Indexes, BackupError> {
-        let replica =
-            self.cluster.rafts().into_iter().find(|replica| replica.id() == group).ok_or(BackupError::NotHeld)?;
+        let replica = self.cluster.router.raft(group).ok_or(BackupError::NotHeld)?;
         let cut = Cut::of_past(&replica, &(wanted.first..=wanted.last));
         if cut.is_some() && !self.running.lock().contains_key(&id) {
             let expires = Instant::now() + IDLE_MAX;
@@ -267,6 +228,22 @@ impl Backups {
             Err(_) if self.cluster.image().placed(group).is_none() => Err(BackupError::Deleted),
             read => Ok(read?),
         }
+    }
+
+    /// Drops some cuts, and purges what they have kept. Every call keeps the backup for another `IDLE_MAX`.
+    pub(super) fn release(&self, id: u64, groups: &[GroupId]) {
+        let mut released = Vec::new();
+        if let Some(backup) = self.running.lock().get_mut(&id).filter(|backup| backup.paused.is_none()) {
+            backup.expires = Instant::now() + IDLE_MAX;
+            released.extend(groups.iter().filter_map(|group| backup.cuts.remove(group)));
+        }
+        released.into_iter().for_each(Cut::release);
+    }
+
+    /// Like [`Self::end`], and purges what the cuts have kept.
+    pub(super) fn release_all(&self, id: u64) {
+        let Some(Backup { cuts, .. }) = self.running.lock().remove(&id) else { return };
+        cuts.into_values().for_each(Cut::release);
     }
 
     pub fn end(&self, id: u64) {

@@ -10,6 +10,7 @@ use raft::StateDigest;
 
 use super::queues::stats;
 use super::{check, pin, variants};
+use crate::peer::backups::{BackupAnswer, BackupStep, Frames};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
 use crate::peer::cursors::{
@@ -64,6 +65,7 @@ fn questions() {
             Strings: Question::Strings(GROUP);
             Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
             ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
+            Backup: Question::Backup(1 << 40, Named(BackupStep::Pause));
         });
     });
 }
@@ -108,6 +110,8 @@ fn answers() {
             Strings: Answered::Strings(Report(strings));
             Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
             ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
+            Backup: Answered::Backup(Report(BackupAnswer::Done));
+            Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
         });
     });
 }

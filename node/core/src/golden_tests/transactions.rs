@@ -20,7 +20,11 @@ use crate::peer::transactions::{
 const KEY: TransactionKey = TransactionKey { shard: 3, producer_id: 7, number: 300 };
 
 /// An answer is a `Report`, which has the same bytes.
-fn pin<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, value: &T) {
+pub(super) fn pin<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned>(
+    golden: &mut Golden,
+    name: &str,
+    value: &T,
+) {
     super::pin(golden, name, &Named(value.clone()));
 }
 

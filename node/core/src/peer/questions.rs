@@ -10,6 +10,7 @@ use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
+use super::backups::{BackupAnswer, BackupStep, Frames};
 use super::channels::{ChannelReport, ConsumerKey};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
@@ -109,6 +110,8 @@ pub enum Question {
     Transactions(Named<TransactionQuestion>),
     /// A share group that the receiver coordinates, after the change if there is one.
     ShareGroup(String, Named<Option<ShareChange>>),
+    /// A step of the backup with this id. `Frames` answers a read.
+    Backup(u64, Named<BackupStep>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -156,6 +159,9 @@ pub enum Answered {
     Transactions(Report<TransactionAnswer>),
     /// The group, or its refusal.
     ShareGroup(Report<Result<ShareSummary, Code>>),
+    Backup(Report<BackupAnswer>),
+    /// `None` if the group's topic was deleted.
+    Frames(Option<Frames>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -343,6 +349,7 @@ impl Question {
             Self::Clients | Self::CloseClient { .. } => V18,
             Self::Strings(_) | Self::Transactions(_) => V18,
             Self::ShareGroup(..) => V18,
+            Self::Backup(..) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)
@@ -356,6 +363,11 @@ impl Question {
                 tools::Request::LabelledScan(_) => V18,
             },
         }
+    }
+
+    /// Such an answer travels with the snapshots, so that no heartbeat or vote waits behind it.
+    pub fn has_large_answer(&self) -> bool {
+        matches!(self, Self::Backup(_, Named(BackupStep::Read { .. })))
     }
 
     pub fn encode(&self) -> Bytes {

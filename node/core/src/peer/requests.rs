@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use bytes::Bytes;
 use model::assign::Spot;
 use model::coordinator::share::{ShareChange, ShareSummary};
 use model::coordinator::transaction::TransactionCode;
@@ -10,6 +11,7 @@ use model::coordinator::{Code, Offset};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 
+use super::backups::{BackupAnswer, BackupStep, Indexes, NodeCut};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
@@ -129,6 +131,34 @@ requests! {
     History { subject: ChartTarget, span: Span } -> Series, Reads within 3_000 ms {
         Question::Tools(tools::Request::History(subject, span));
         Answered::Tools(Response::History(series)) => series
+    }
+}
+
+// Backups. A step leaves nothing behind that outlasts its backup, so a lost response leaves nothing in doubt.
+requests! {
+    PauseForBackup { id: u64 } -> (), Reads within 1_000 ms {
+        Question::Backup(id, Named(BackupStep::Pause));
+        Answered::Backup(Report(BackupAnswer::Done)) => ()
+    }
+    ResumeForBackup { id: u64 } -> NodeCut, Reads within 5_000 ms {
+        Question::Backup(id, Named(BackupStep::Resume));
+        Answered::Backup(Report(BackupAnswer::Cut(cut))) => cut
+    }
+    StandIn { id: u64, group: GroupId, wanted: Indexes } -> Indexes, Reads within 2_000 ms {
+        Question::Backup(id, Named(BackupStep::StandIn { group, wanted }));
+        Answered::Backup(Report(BackupAnswer::Indexes(indexes))) => indexes
+    }
+    ReadCut { id: u64, group: GroupId, from: u64 } -> Option<Bytes>, Reads within 60_000 ms {
+        Question::Backup(id, Named(BackupStep::Read { group, from }));
+        Answered::Frames(frames) => frames.map(|frames| frames.0)
+    }
+    ReleaseCuts { id: u64, groups: Vec<GroupId> } -> (), Reads within 2_000 ms {
+        Question::Backup(id, Named(BackupStep::Release(groups)));
+        Answered::Backup(Report(BackupAnswer::Done)) => ()
+    }
+    EndBackup { id: u64 } -> (), Reads within 2_000 ms {
+        Question::Backup(id, Named(BackupStep::End));
+        Answered::Backup(Report(BackupAnswer::Done)) => ()
     }
 }
 

@@ -3,30 +3,65 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Context;
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
-use node_core::backup::{ChosenReplica, Indexes, LeftOut, NodeCut};
 
-use super::survey::Obstacles;
+use super::choice::ChosenReplica;
+use super::folder::LeftOut;
+use super::nodes::{NodeError, Obstacles};
+use super::sink::Held;
+use crate::peer::backups::{Indexes, NodeCut};
 
-/// The moment of a backup, and where to find it.
-pub struct Plan {
+/// The moment of a copy, and where to find it.
+#[derive(Default)]
+pub(super) struct Plan {
     pub wall_ms: i64,
     pub lacks_security: bool,
     pub sources: Vec<Source>,
     pub left_out: BTreeMap<GroupId, LeftOut>,
     /// How many of the groups that are left out have a replica that its node has yet to open. A later pause gets them.
     pub opening: usize,
+    /// The groups that each node has cut.
+    pub cuts: BTreeMap<NodeId, BTreeSet<GroupId>>,
 }
 
-pub struct Source {
+pub(super) struct Source {
     pub group: GroupId,
     pub name: String,
-    pub node: NodeId,
-    pub indexes: Indexes,
+    pub replica: Replica,
     /// What another replica must hold to stand in for this one.
     pub needed: Indexes,
+    /// An estimate of what is to be copied.
     pub bytes: u64,
+    /// A majority vouches for the replica, and the cut ends with `applied`.
+    pub is_whole: bool,
+    pub applied: u64,
+    /// At `applied`; `None` if no later copy may build on this one.
+    pub digest: Option<u64>,
+    /// What the sink holds of the group.
+    pub had: Option<Held>,
+}
+
+/// A cut on a node.
+#[derive(Clone, Copy)]
+pub(super) struct Replica {
+    pub node: NodeId,
+    pub indexes: Indexes,
+    pub is_stand_in: bool,
+}
+
+impl Source {
+    fn new(group: GroupId, name: String, choice: ChosenReplica, cuts: &BTreeMap<NodeId, NodeCut>) -> Self {
+        let ChosenReplica { node, indexes, needed, bytes, is_whole } = choice;
+        let cut = cuts.get(&node).and_then(|cut| cut.replicas.get(&group));
+        let applied = match cut {
+            Some(cut) if !planted::is(Bug::PointBuildsOnUnapplied) => cut.progress.applied,
+            _ => indexes.last,
+        };
+        let digest = cut.and_then(|cut| cut.digest);
+        let replica = Replica { node, indexes, is_stand_in: false };
+        Self { group, name, replica, needed, bytes, is_whole, applied, digest, had: None }
+    }
 }
 
 impl Plan {
@@ -36,10 +71,11 @@ impl Plan {
         cuts: &BTreeMap<NodeId, NodeCut>,
         obstacles: &Obstacles,
         required: &mut Option<BTreeSet<GroupId>>,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, NodeError> {
+        let refusal = |words: &str| NodeError::Passing(words.to_owned());
         let controller = ChosenReplica::among(cuts, GroupId::CONTROLLER)
-            .context("no node that answers has the cluster's metadata")?;
-        let metadata = cuts.get(&controller.node).context("a node has changed its id")?;
+            .ok_or_else(|| refusal("no node that answers has the cluster's metadata"))?;
+        let metadata = cuts.get(&controller.node).ok_or_else(|| refusal("a node has changed its id"))?;
         // Metadata that no majority vouches for may be old, so its groups do not stand for those of a later pause.
         let groups = || metadata.names.keys().copied().collect();
         if controller.is_whole {
@@ -47,9 +83,11 @@ impl Plan {
         }
 
         let NodeCut { wall_ms, lacks_security, .. } = *metadata;
-        let is_one_caller = cuts.values().all(|cut| cut.lacks_security == lacks_security);
-        anyhow::ensure!(is_one_caller, "a node's token serves only that node: use --user, or the setting admin.token");
-        let mut plan = Self { wall_ms, lacks_security, sources: Vec::new(), left_out: BTreeMap::new(), opening: 0 };
+        if cuts.values().any(|cut| cut.lacks_security != lacks_security) {
+            return Err(refusal("a node's token serves only that node: use --user, or the setting admin.token"));
+        }
+        let mut plan = Self { wall_ms, lacks_security, ..Self::default() };
+        plan.cuts.extend(cuts.iter().map(|(node, cut)| (*node, cut.replicas.keys().copied().collect::<BTreeSet<_>>())));
         let unapplied = metadata.unapplied_names.iter().filter(|_| !controller.is_whole);
         let names = metadata.names.iter().chain(unapplied);
         for (&group, name) in names.filter(|(group, _)| !metadata.exclusive.contains(group)) {
@@ -70,8 +108,8 @@ impl Plan {
                 plan.left_out.insert(group, LeftOut { name: name.clone(), reason, has_older_copy: choice.is_some() });
             }
 
-            if let Some(ChosenReplica { node, indexes, needed, bytes, .. }) = choice {
-                plan.sources.push(Source { group, name: name.clone(), node, indexes, needed, bytes });
+            if let Some(choice) = choice {
+                plan.sources.push(Source::new(group, name.clone(), choice, cuts));
             }
         }
 
@@ -79,20 +117,29 @@ impl Plan {
         plan.sources.sort_by_key(|source| source.bytes);
         Ok(plan)
     }
+
+    /// The cuts on `node` that are no source.
+    pub fn spare_cuts(&self, node: NodeId) -> Vec<GroupId> {
+        let mut spare = self.cuts.get(&node).cloned().unwrap_or_default();
+        for source in self.sources.iter().filter(|source| source.replica.node == node) {
+            spare.remove(&source.group);
+        }
+        spare.into_iter().collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use model::ReplicaId;
-    use node_core::backup::ReplicaCut;
     use raft::backup::Progress;
 
     use super::*;
+    use crate::peer::backups::ReplicaCut;
 
     #[test]
     fn a_last_node_names_the_partitions_of_its_unapplied_metadata_and_those_that_it_still_opens() {
         let progress = Progress { replica: ReplicaId::new(NodeId(1), 1), term: 1, applied: 5, leads: None };
-        let controller = ReplicaCut { progress, indexes: 5..=5, bytes: 0, log_end: None };
+        let controller = ReplicaCut { progress, indexes: 5..=5, bytes: 0, log_end: None, digest: None };
         let cut = NodeCut {
             names: [(GroupId(1024), "old-0".to_owned())].into(),
             unapplied_names: [(GroupId(1025), "new-0".to_owned())].into(),

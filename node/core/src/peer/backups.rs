@@ -1,0 +1,103 @@
+//! What a node tells of its part in a backup, on its admin port and to peers, and what the archiver asks of it.
+//! Plain data. All but the frames are encoded with field names (`model::named`).
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use model::GroupId;
+use raft::backup::{LogEnd, Progress};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
+
+/// So many ids fit into a question.
+pub const GROUPS_PER_QUESTION: usize = 4_096;
+
+/// The methods of the same names in the room `backup` say what each step does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupStep {
+    Pause,
+    Resume,
+    StandIn { group: GroupId, wanted: Indexes },
+    Read { group: GroupId, from: u64 },
+    Release(Vec<GroupId>),
+    End,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupAnswer {
+    Done,
+    Cut(NodeCut),
+    Indexes(Indexes),
+}
+
+/// A piece of a cut. It is encoded in one step, where a `Vec<u8>` would go byte by byte.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Frames(pub Bytes);
+
+impl Serialize for Frames {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Frames {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self(Bytes::copy_from_slice(bytes)))
+    }
+}
+
+/// What a node held while it paused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeCut {
+    /// The time, in milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The names of all Raft groups in the node's metadata.
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub names: BTreeMap<GroupId, String>,
+    /// The position and size of each replica on the node, by Raft group.
+    #[schema(value_type = BTreeMap<String, serde_json::Value>)]
+    pub replicas: BTreeMap<GroupId, ReplicaCut>,
+    /// The Raft groups that end with an exclusive queue, and so with a restore.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub exclusive: BTreeSet<GroupId>,
+    /// The users, the CA and the switches are left out of the metadata, because no administrator asked.
+    #[serde(default)]
+    pub lacks_security: bool,
+    /// The names of the Raft groups that only unapplied entries of the node's controller create.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub unapplied_names: BTreeMap<GroupId, String>,
+    /// The Raft groups whose replica the node has yet to open, as after its start.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub opening: BTreeSet<GroupId>,
+}
+
+/// A range of a Raft log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Indexes {
+    /// The index of the first frame.
+    pub first: u64,
+    /// The index of the last frame.
+    pub last: u64,
+}
+
+impl From<&RangeInclusive<u64>> for Indexes {
+    fn from(range: &RangeInclusive<u64>) -> Self {
+        Self { first: *range.start(), last: *range.end() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaCut {
+    pub progress: Progress,
+    pub indexes: RangeInclusive<u64>,
+    pub bytes: u64,
+    /// `None` if the node offers only applied entries, as release 0.2.0 does.
+    #[serde(default)]
+    pub log_end: Option<LogEnd>,
+    /// See [`raft::backup::Cut::digest`]. Builds before peer format 18 give none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<u64>,
+}
