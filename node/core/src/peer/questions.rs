@@ -11,6 +11,7 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::archive::{ArchiveQuestion, ArchiverReport};
+use super::backups::{BackupAnswer, BackupStep, Frames};
 use super::channels::{ChannelReport, ConsumerKey};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
@@ -111,6 +112,8 @@ pub enum Question {
     /// A share group that the receiver coordinates, after the change if there is one.
     ShareGroup(String, Named<Option<ShareChange>>),
     Archiver(Named<ArchiveQuestion>),
+    /// A step of the backup with this id. `Frames` answers a read.
+    Backup(u64, Named<BackupStep>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -159,6 +162,9 @@ pub enum Answered {
     /// The group, or its refusal.
     ShareGroup(Report<Result<ShareSummary, Code>>),
     Archiver(Report<ArchiverReport>),
+    Backup(Report<BackupAnswer>),
+    /// `None` if the group's topic was deleted.
+    Frames(Option<Frames>),
 }
 
 /// The version of a node and what it uses of its machine. A figure that the system does not give is null.
@@ -347,6 +353,7 @@ impl Question {
             Self::Strings(_) | Self::Transactions(_) => V18,
             Self::ShareGroup(..) => V18,
             Self::Archiver(_) => V18,
+            Self::Backup(..) => V18,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)
@@ -360,6 +367,11 @@ impl Question {
                 tools::Request::LabelledScan(_) => V18,
             },
         }
+    }
+
+    /// Such an answer travels with the snapshots, so that no heartbeat or vote waits behind it.
+    pub fn has_large_answer(&self) -> bool {
+        matches!(self, Self::Backup(_, Named(BackupStep::Read { .. })))
     }
 
     pub fn encode(&self) -> Bytes {
