@@ -1,7 +1,13 @@
 //! The archive: a backup that never ends. One node copies what is new to a folder or a bucket, as a point.
 
+mod ages;
 mod archiver;
+mod copying;
+mod paced;
+mod rounds;
 mod status;
+mod term;
+mod upkeep;
 
 mod chain;
 mod error;

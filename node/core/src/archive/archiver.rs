@@ -19,7 +19,8 @@ use crate::base::AskError;
 use crate::cluster::{Cluster, NotSet, outcome};
 use crate::config::ArchiveConfig;
 use crate::config::units::show_duration;
-use crate::peer::archive::{ArchiverReport, GoodRound};
+use crate::peer::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound};
+use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{ArchiverState, BeginRound, ProbeArchive};
 use crate::seams::EngineFactory;
 
@@ -58,20 +59,32 @@ pub struct Archiver {
     pub(super) backups: Backups,
     pub(super) config: Arc<ArchiveConfig>,
     pub(super) stores: Arc<dyn EngineFactory>,
-    /// The settings have changed, or a caller wants a round.
-    pub(super) wake: Arc<Notify>,
+    pub(super) signals: Arc<Signals>,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
+pub(super) struct Signals {
+    /// The archive has gone on or off.
+    pub switched: Notify,
+    /// The next round may be due sooner.
+    pub schedule: Notify,
+    /// Held by the copy that is taking its moment. Two pauses that meet wait for each other until both fail.
+    pub pausing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
 pub(super) struct State {
-    /// Without the times, which follow from the other fields.
+    /// Without what follows from the other fields.
     pub report: ArchiverReport,
     /// The settings as this node has last seen them, and since when the archive is on.
     pub settings: Option<(ArchiveSettings, Instant)>,
     /// The newest good round, with its age at that instant.
     pub last_good: Option<(GoodRound, Instant)>,
     pub is_round_wanted: bool,
+    /// The running round, and the whole copy beside it that begins a generation.
+    pub round: Option<CopyProgress>,
+    pub renewal: Option<CopyProgress>,
 }
 
 impl Archiver {
@@ -84,7 +97,7 @@ impl Archiver {
         config: ArchiveConfig,
         stores: Arc<dyn EngineFactory>,
     ) -> Self {
-        Self { cluster, backups, config: Arc::new(config), stores, wake: Arc::default(), state: Arc::default() }
+        Self { cluster, backups, config: Arc::new(config), stores, signals: Arc::default(), state: Arc::default() }
     }
 
     /// Turns the archive on, or changes it, once every running node with a place has tried that. What is not given
@@ -154,38 +167,61 @@ impl Archiver {
         }
     }
 
+    /// Also notes the newest good round, so that the archive's age outlives the archiver.
     pub(super) async fn reports(&self) -> Reports {
-        self.cluster.ask_each(ArchiverState {}).await
+        let asked = Instant::now();
+        let reports = self.cluster.ask_each(ArchiverState {}).await;
+
+        let mut state = self.state();
+        if let Some(heard) = status::newest_good(&reports)
+            && state.settings.is_some_and(|(_, since)| since <= asked)
+            && state.good_round().is_none_or(|known| heard.age_ms + elapsed_ms(asked) < known.age_ms)
+        {
+            state.last_good = Some((heard, asked));
+        }
+        reports
     }
 
-    /// Wakes the archiver's task if the settings have changed, so that no other change of the image does.
+    /// Takes the settings from each new image, so that no other change wakes the archiver's task.
     pub(crate) fn follow(&self, image: &Image) {
         let mut state = self.state();
-        if state.settings.map(|(settings, _)| settings) != image.archive() {
-            let since = state.settings.map_or_else(Instant::now, |(_, since)| since);
-            state.settings = image.archive().map(|settings| (settings, since));
-            self.wake.notify_one();
+        match (&mut state.settings, image.archive()) {
+            (None, None) => {}
+            (Some((known, _)), Some(settings)) if *known == settings => {}
+            (Some((known, _)), Some(settings)) => {
+                *known = settings;
+                self.signals.schedule.notify_one();
+            }
+            (known, settings) => {
+                *known = settings.map(|settings| (settings, Instant::now()));
+                self.signals.switched.notify_one();
+            }
         }
     }
 
-    pub(super) fn report_here(&self) -> ArchiverReport {
-        self.report_of(&self.state())
-    }
+    pub(crate) async fn answer(&self, question: ArchiveQuestion) -> Result<ArchiverReport, RemoteError> {
+        if let ArchiveQuestion::Probe { is_first } = question {
+            self.probe(is_first).await.map_err(RemoteError::failed)?;
+        }
 
-    pub(super) fn begin_round_here(&self) -> ArchiverReport {
         let mut state = self.state();
-        state.is_round_wanted = true;
-        self.wake.notify_one();
-        self.report_of(&state)
-    }
-
-    fn report_of(&self, state: &State) -> ArchiverReport {
+        if question == ArchiveQuestion::BeginRound {
+            state.is_round_wanted = true;
+            self.signals.schedule.notify_one();
+        }
         let mut report = state.report.clone();
         report.place = self.config.to.as_ref().filter(|_| !self.cluster.is_stopping()).map(ToString::to_string);
-        report.rounds.run = self.cluster.peers.directory().boot() as u32;
+        report.is_busy = state.round.is_some() || state.renewal.is_some();
         report.watched_ms = state.settings.map_or(0, |(_, since)| elapsed_ms(since));
         report.last_good = state.good_round();
-        report
+        report.rounds.run = self.cluster.peers.directory().boot() as u32;
+        report.copying = state.round.into_iter().chain(state.renewal).find(|copy| copy.total_bytes > 0);
+        Ok(report)
+    }
+
+    /// For the archiver's task, which ends as soon as the archive is off.
+    pub(super) fn settings(&self) -> ArchiveSettings {
+        self.state().settings.map_or(DEFAULTS, |(settings, _)| settings)
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -194,13 +230,13 @@ impl Archiver {
 }
 
 impl State {
-    pub fn good_round(&self) -> Option<GoodRound> {
+    fn good_round(&self) -> Option<GoodRound> {
         self.last_good.map(|(good, at)| GoodRound { age_ms: good.age_ms.saturating_add(elapsed_ms(at)), ..good })
     }
 }
 
 /// Rounds up, so that an age never shrinks by passing from node to node.
-pub(super) fn elapsed_ms(since: Instant) -> u64 {
+fn elapsed_ms(since: Instant) -> u64 {
     since.elapsed().as_millis() as u64 + 1
 }
 

@@ -10,6 +10,7 @@ use raft::StateDigest;
 
 use super::queues::stats;
 use super::{check, pin, variants};
+use crate::peer::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
 use crate::peer::backups::{BackupAnswer, BackupStep, Frames};
 use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
@@ -65,6 +66,9 @@ fn questions() {
             Strings: Question::Strings(GROUP);
             Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
             ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
+            Archiver: Question::Archiver(Named(ArchiveQuestion::State)),
+                Question::Archiver(Named(ArchiveQuestion::Probe { is_first: true })),
+                Question::Archiver(Named(ArchiveQuestion::BeginRound));
             Backup: Question::Backup(1 << 40, Named(BackupStep::Pause));
         });
     });
@@ -110,10 +114,27 @@ fn answers() {
             Strings: Answered::Strings(Report(strings));
             Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
             ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
+            Archiver: Answered::Archiver(Report(archiver()));
             Backup: Answered::Backup(Report(BackupAnswer::Done));
             Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
         });
     });
+}
+
+fn archiver() -> ArchiverReport {
+    ArchiverReport {
+        place: Some("s3://bucket/prod".to_owned()),
+        key_id: Some("0123".to_owned()),
+        is_busy: true,
+        watched_ms: 90_000,
+        last_good: Some(GoodRound { node: NodeId(2), age_ms: 300 }),
+        rounds: RoundCount { run: 7, begun: 3, ended: 2 },
+        last_point: Some(StoredPoint { name: "point".to_owned(), time_ms: 1_700_000_000_000, is_partial: false }),
+        copying: Some(CopyProgress { bytes: 1, total_bytes: 300 }),
+        error: Some("down".to_owned()),
+        damage: Some("missing".to_owned()),
+        upkeep_error: None,
+    }
 }
 
 #[test]

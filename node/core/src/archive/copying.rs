@@ -1,0 +1,186 @@
+//! A node's work at its place: opening it, trying it, and copying one point into it.
+//! Invariant: no user and no key of a CA reaches a bucket unsealed, unless `archive.plain` is set.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::GroupId;
+use model::controller::security::Security;
+use parking_lot::Mutex;
+use raft::backup::Frame;
+use tokio::time::timeout;
+
+use super::archiver::{Archiver, State};
+use super::chain::Chain;
+use super::error::FormatError;
+use super::key::ArchiveKey;
+use super::paced::PacedStore;
+use super::place::Archive;
+use super::point::blocking;
+use super::writer::PointWriter;
+use crate::backup::{CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
+use crate::config::ArchivePlace;
+use crate::peer::archive::CopyProgress;
+use crate::seams::ObjectError;
+
+/// Shorter than the time for which `on` waits.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+/// A request to the store gets three intervals, and this at most.
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+pub(super) const PROBES: &str = "flotilla-probe/";
+const UNSEALED: &str = "the cluster has users or a CA, which would reach S3 unencrypted: set archive.key_file, or \
+    archive.plain = true";
+const UNSHARED: &str = "its place is not that of the first node: give a local folder to one node alone, or the same \
+    bucket to all";
+
+pub(super) type RoundError = CopyError<FormatError>;
+
+impl From<FormatError> for RoundError {
+    fn from(error: FormatError) -> Self {
+        Self::Sink(error)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Round,
+    /// The first point of a generation, beside the rounds of the old one. It must be whole.
+    Renewal,
+}
+
+impl Archiver {
+    /// Reads the key and the credentials anew.
+    pub(super) fn open(&self) -> Result<Archive, FormatError> {
+        let key = self.read_key()?;
+        if self.refuses_secrets() && has_secrets(self.cluster.image().security()) {
+            return Err(failure(UNSEALED));
+        }
+        let store = PacedStore {
+            store: blocking(|| self.stores.open_archive(&self.config))?,
+            timeout: Duration::from_millis(self.settings().every_ms.saturating_mul(3)).min(REQUEST_TIMEOUT_MAX),
+            bytes_per_second: self.config.bytes_per_second,
+            turn: tokio::sync::Mutex::default(),
+        };
+        Ok(Archive::new(Arc::new(store), key))
+    }
+
+    /// Also notes the key for the other nodes to compare.
+    pub(super) fn read_key(&self) -> Result<Option<ArchiveKey>, FormatError> {
+        let key = self.config.key_file.as_deref().map(|path| blocking(|| ArchiveKey::read(path))).transpose();
+        self.state().report.key_id = Some(match &key {
+            Ok(Some(key)) => format!("{:x}", key.id()),
+            Ok(None) => String::new(),
+            Err(_) => "unreadable".to_owned(),
+        });
+        Ok(key?)
+    }
+
+    fn refuses_secrets(&self) -> bool {
+        let config = &self.config;
+        matches!(config.to, Some(ArchivePlace::Bucket { .. })) && config.key_file.is_none() && !config.plain
+    }
+
+    pub(super) async fn probe(&self, is_first: bool) -> Result<(), FormatError> {
+        let probed = timeout(PROBE_TIMEOUT, self.try_requests(is_first)).await;
+        probed.map_err(|_| failure("the archive's place does not answer"))?
+    }
+
+    async fn try_requests(&self, is_first: bool) -> Result<(), FormatError> {
+        let archive = self.open()?;
+        if !is_first {
+            match archive.check_marker().await {
+                Err(FormatError::Unmarked) => return Err(failure(UNSHARED)),
+                checked => checked?,
+            }
+        }
+
+        let name = format!("{PROBES}node-{}", self.cluster.node_id());
+        let written = Bytes::from(format!("{:016x}", rand::random::<u64>()));
+        archive.store.put(&name, written.clone()).await?;
+        let read = archive.store.get(&name, 0..written.len() as u64).await?;
+        let listed = archive.store.list(PROBES).await?;
+        if read != written || listed.iter().all(|object| object.name != name) {
+            return Err(failure("the archive's place does not show what was just written to it"));
+        }
+        // A place that forbids deleting still keeps points, so the status only warns of it.
+        let _forbidden_at_worst = archive.store.delete(&name).await;
+        if is_first { archive.mark().await } else { Ok(()) }
+    }
+
+    /// Returns `chain` with its new point, or as it is if nothing is new.
+    pub(super) async fn copy(&self, archive: &Archive, chain: Chain, purpose: Purpose) -> Result<Chain, RoundError> {
+        let mut sink = Screened { writer: archive.writer(&chain)?, refuses_secrets: self.refuses_secrets() };
+        let pausing = Mutex::new(Some(self.signals.pausing.lock().await));
+        let on_event = |event: CopyEvent| {
+            if matches!(event, CopyEvent::Began { .. }) {
+                *pausing.lock() = None;
+            }
+            note_progress(&mut self.state(), purpose, &event);
+        };
+        let interrupted = Box::pin(std::future::pending::<()>());
+        let options = CopyOptions { is_partial: purpose == Purpose::Round, on_event: &on_event, interrupted };
+
+        let copied = Box::pin(copy_cluster(&self.backups, &mut sink, options)).await;
+        *pausing.lock() = None;
+        match copied {
+            Ok(copied) => Ok(sink.writer.store(&copied).await?.unwrap_or(chain)),
+            Err(error) => {
+                sink.writer.abandon().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+fn note_progress(state: &mut State, purpose: Purpose, event: &CopyEvent) {
+    let progress = if purpose == Purpose::Round { &mut state.round } else { &mut state.renewal };
+    let progress = progress.get_or_insert_default();
+    match *event {
+        CopyEvent::Began { bytes } => *progress = CopyProgress { bytes: 0, total_bytes: bytes },
+        CopyEvent::Advanced { bytes } => {
+            progress.bytes += bytes;
+            progress.total_bytes = progress.total_bytes.max(progress.bytes);
+        }
+        CopyEvent::BeginsAgain(ref why) => tracing::warn!(why, "a copy for the archive begins again"),
+        CopyEvent::Waiting(_) | CopyEvent::Deleted { .. } => {}
+    }
+}
+
+/// Judges the metadata that is copied, since the first user may come between a look at the image and the pause.
+struct Screened {
+    writer: PointWriter,
+    refuses_secrets: bool,
+}
+
+impl Sink for Screened {
+    type Error = FormatError;
+
+    fn held(&self) -> BTreeMap<GroupId, Held> {
+        self.writer.held()
+    }
+
+    async fn write(&mut self, piece: Piece) -> Result<(), FormatError> {
+        if self.refuses_secrets && piece.group == GroupId::CONTROLLER && blocking(|| may_have_secrets(&piece.frames)) {
+            return Err(failure(UNSEALED));
+        }
+        self.writer.write(piece).await
+    }
+
+    fn discard(&mut self, group: GroupId) -> Result<(), FormatError> {
+        self.writer.discard(group)
+    }
+}
+
+fn may_have_secrets(mut controller: &[u8]) -> bool {
+    let metadata = Frame::read(&mut controller).ok().flatten().and_then(|frame| frame.image().ok());
+    metadata.is_none_or(|metadata| has_secrets(&metadata.settings.sections.security))
+}
+
+fn has_secrets(security: &Security) -> bool {
+    !security.users.is_empty() || security.authority.is_some() || security.next_authority.is_some()
+}
+
+fn failure(words: &str) -> FormatError {
+    ObjectError::Failed(words.to_owned()).into()
+}

@@ -1,0 +1,68 @@
+//! A store whose requests have deadlines, and together keep to `archive.bytes_per_second`.
+//! Never retries: the next round does.
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::config::units::duration_in_words;
+use crate::seams::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
+
+/// A slower store counts as hanging.
+const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+/// No request carries much more than a pack, whatever range it names.
+const REQUEST_BYTES_MAX: u64 = 16 << 20;
+
+pub(super) struct PacedStore {
+    pub store: Arc<dyn ObjectStore>,
+    /// The deadline of a request, without the time that its bytes take.
+    pub timeout: Duration,
+    /// 0 is no limit.
+    pub bytes_per_second: u64,
+    /// Held while a request waits out its bytes, so that reads in parallel share the rate.
+    pub turn: Mutex<()>,
+}
+
+impl PacedStore {
+    async fn within<T>(&self, bytes: u64, request: ObjectFuture<'_, T>) -> Result<T, ObjectError> {
+        let limit = self.timeout + Duration::from_secs(bytes.min(REQUEST_BYTES_MAX) / BYTES_PER_SECOND_MIN);
+        let late =
+            |_| ObjectError::Failed(format!("the archive's place gave no answer in {}", duration_in_words(limit)));
+        timeout(limit, request).await.map_err(late)?
+    }
+
+    async fn pace(&self, bytes: usize) {
+        if let Some(micros) = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second) {
+            let _turn = self.turn.lock().await;
+            sleep(Duration::from_micros(micros)).await;
+        }
+    }
+}
+
+impl ObjectStore for PacedStore {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
+        Box::pin(async move {
+            self.pace(bytes.len()).await;
+            self.within(bytes.len() as u64, self.store.put(name, bytes)).await
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
+        Box::pin(async move {
+            let bytes = self.within(range.end.saturating_sub(range.start), self.store.get(name, range)).await?;
+            self.pace(bytes.len()).await;
+            Ok(bytes)
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
+        Box::pin(self.within(REQUEST_BYTES_MAX, self.store.list(prefix)))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
+        Box::pin(self.within(0, self.store.delete(name)))
+    }
+}

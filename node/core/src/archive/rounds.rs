@@ -1,0 +1,213 @@
+//! The archiver's task on every node: it finds out who archives, and there runs one round after another.
+//! Invariants: while the archive is off, the task has no timer and asks nobody; no election ends a running round, since
+//! two archivers only make two branches.
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::archiver::Archiver;
+use super::copying::{Purpose, RoundError};
+use super::error::FormatError;
+use super::place::Archive;
+use super::status;
+use super::term::{Basis, Term};
+use crate::backup::CopyError;
+use crate::peer::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
+use crate::seams::Stop;
+
+/// A node that does not archive asks the others twice in an interval, and at least so often.
+const STANDBY_INTERVAL_MAX: Duration = Duration::from_secs(5);
+const READINESS_INTERVAL: Duration = Duration::from_millis(100);
+/// A failed round is repeated after an interval, or after this if that is sooner. The delay doubles with each failure.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Only failed pauses, which cost clients most, make the delay longer than an interval: by up to this factor.
+const BACK_OFF_MAX: u32 = 8;
+
+impl Archiver {
+    pub(crate) async fn keep_archive(self, stop: Stop) {
+        loop {
+            if self.state().settings.is_none() {
+                self.signals.switched.notified().await;
+                continue;
+            }
+
+            // A copy that is dropped frees the cuts on all nodes, and pruning finds its packs.
+            tokio::select! {
+                biased;
+                () = stop.stopped() => break,
+                () = self.signals.switched.notified() => {}
+                () = Box::pin(self.take_part()) => {}
+            }
+            let mut state = self.state();
+            state.last_good = None;
+            state.report = ArchiverReport { rounds: state.report.rounds, ..ArchiverReport::default() };
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn take_part(&self) {
+        // A starting node has not heard the others yet. One that stays unready may still save what it has.
+        let began = Instant::now();
+        while !self.cluster.readiness().ready && began.elapsed() < self.every().min(RETRY_DELAY) {
+            sleep(READINESS_INTERVAL).await;
+        }
+
+        loop {
+            if self.is_elected().await {
+                let term = Term::new(self);
+                tokio::select! {
+                    biased;
+                    () = Box::pin(term.run_rounds()) => {}
+                    () = Box::pin(term.keep_up()) => {}
+                }
+            } else {
+                self.stand_by().await;
+            }
+        }
+    }
+
+    async fn is_elected(&self) -> bool {
+        status::elect(&self.reports().await) == Some(self.cluster.node_id())
+    }
+
+    async fn stand_by(&self) {
+        let _only_to_compare = self.read_key();
+        if self.state().is_round_wanted {
+            self.begin_round();
+            self.end_round(Some("another node has become the archiver: try again".to_owned()));
+        } else {
+            self.state().report.error = None;
+        }
+        self.wait(Instant::now(), &|every| (every / 2).min(STANDBY_INTERVAL_MAX)).await;
+    }
+
+    /// Waits for the `delay` that follows from the interval, which may change meanwhile, or until a round is wanted.
+    async fn wait(&self, since: Instant, delay: &(dyn Fn(Duration) -> Duration + Sync)) {
+        while !self.state().is_round_wanted {
+            if timeout_at(since + delay(self.every()), self.signals.schedule.notified()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn every(&self) -> Duration {
+        Duration::from_millis(self.settings().every_ms)
+    }
+
+    fn begin_round(&self) {
+        let mut state = self.state();
+        state.is_round_wanted = false;
+        state.report.rounds.begun += 1;
+        state.round = Some(CopyProgress::default());
+    }
+
+    fn end_round(&self, error: Option<String>) {
+        let mut state = self.state();
+        match &error {
+            _ if error == state.report.error => {}
+            Some(error) => tracing::warn!(error, "the archive gets no point"),
+            None => tracing::info!("the archive gets points again"),
+        }
+        state.report.error = error;
+        state.report.rounds.ended = state.report.rounds.begun;
+        state.round = None;
+    }
+}
+
+impl Term<'_> {
+    /// Ends when another node is the archiver, or has been meanwhile.
+    async fn run_rounds(&self) {
+        let archiver = self.archiver;
+        tracing::info!("this node is the archiver");
+        let mut failures = 0;
+        loop {
+            let began = Instant::now();
+            archiver.begin_round();
+            let error = self.round().await.err();
+            archiver.end_round(error.as_ref().map(ToString::to_string));
+
+            if let Some(error) = error {
+                let intervals_max = if matches!(error, CopyError::Pause { .. }) { BACK_OFF_MAX } else { 1 };
+                let factor = 2_u32.saturating_pow(failures);
+                let delay = |every: Duration| every.min(RETRY_DELAY).saturating_mul(factor).min(every * intervals_max);
+                archiver.wait(Instant::now(), &delay).await;
+                failures += 1;
+            } else {
+                failures = 0;
+                self.round_ended.notify_one();
+                archiver.wait(began, &|every| every).await;
+            }
+
+            if !archiver.is_elected().await || self.is_overtaken() {
+                return;
+            }
+        }
+    }
+
+    fn is_overtaken(&self) -> bool {
+        let last_good = self.archiver.state().last_good;
+        last_good.is_some_and(|(good, heard)| good.node != self.archiver.cluster.node_id() && heard > self.began)
+    }
+
+    async fn round(&self) -> Result<(), RoundError> {
+        // A place that is down shows here, before the cluster pauses for it.
+        let archive = self.archiver.open()?;
+        archive.check_marker().await?;
+
+        let basis = self.head.lock().next_basis();
+        let error = match self.extend(&archive, basis).await {
+            Err(error) if ends_generation(&error) => error,
+            other => return other,
+        };
+        if let CopyError::Sink(error) = &error {
+            self.note_damage(error);
+        }
+        tracing::warn!(reason = %error, "the archive needs a new generation");
+        self.head.lock().basis = Basis::Nothing;
+        self.extend(&archive, Basis::Nothing).await
+    }
+
+    async fn extend(&self, archive: &Archive, basis: Basis) -> Result<(), RoundError> {
+        let cluster = &self.archiver.cluster;
+        let chain = match basis {
+            Basis::Chain(chain) => *chain,
+            Basis::Nothing => archive.begin(&archive.list(&cluster.cluster_id()).await?),
+            Basis::Stored => {
+                let listing = archive.list(&cluster.cluster_id()).await?;
+                let last = listing.points().next_back().cloned();
+                match last {
+                    Some(last) => {
+                        let chain = archive.resume(&listing, &last).await?;
+                        self.head.lock().basis = Basis::Chain(Box::new(chain.clone()));
+                        chain
+                    }
+                    None => archive.begin(&listing),
+                }
+            }
+        };
+
+        let is_first = chain.first.is_none();
+        let before_the_moment = Instant::now();
+        let chain = self.archiver.copy(archive, chain, Purpose::Round).await?;
+        if let Some(last) = &chain.last {
+            let mut state = self.archiver.state();
+            let point = StoredPoint { name: last.to_string(), time_ms: last.time_ms, is_partial: last.is_partial };
+            state.report.last_point = Some(point);
+            if !last.is_partial {
+                state.last_good = Some((GoodRound { node: cluster.node_id(), age_ms: 0 }, before_the_moment));
+            }
+        }
+
+        let mut head = self.head.lock();
+        if is_first {
+            head.unread.clone_from(&chain.first);
+        }
+        head.basis = Basis::Chain(Box::new(chain));
+        Ok(())
+    }
+}
+
+fn ends_generation(error: &RoundError) -> bool {
+    use FormatError::{Damaged, Key, Newer};
+    matches!(error, CopyError::Diverged(_) | CopyError::Sink(Damaged { .. } | Key(_) | Newer { .. }))
+}

@@ -1,0 +1,162 @@
+//! The archiver's long work beside its rounds: checking what is stored, pruning, and beginning new generations.
+//! Invariant: none of it holds up a round, and no failure of it stops the points.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::ages::Ages;
+use super::chain::Chain;
+use super::copying::{PROBES, Purpose, RoundError};
+use super::error::FormatError;
+use super::listing::Listing;
+use super::place::Archive;
+use super::term::{Basis, Term};
+use crate::peer::requests::Sizes;
+
+/// A pass lists the archive, so it follows a round only after this part of `keep`, or after an hour.
+const PASS_PART: u32 = 20;
+const PASS_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// The interval between two comparisons of the listing with the points. A finding of damage stays as long.
+const DAY: Duration = Duration::from_secs(86_400);
+/// A smaller generation ends only by its age.
+const GENERATION_BYTES_MIN: u64 = 1 << 30;
+
+struct Upkeep<'a> {
+    term: &'a Term<'a>,
+    ages: Ages,
+    /// The first round has compared the points, or begun a generation.
+    compared: Instant,
+    /// Why pruning has failed, and when to try again.
+    unpruned: Option<(String, Instant)>,
+}
+
+impl Term<'_> {
+    pub(super) async fn keep_up(&self) {
+        let mut upkeep = Upkeep { term: self, ages: Ages::default(), compared: self.began, unpruned: None };
+        loop {
+            self.round_ended.notified().await;
+            let failed = upkeep.pass().await.err().map(|error| format!("a check or a new generation fails: {error}"));
+            let error = failed.or_else(|| upkeep.unpruned.as_ref().map(|(words, _)| words.clone()));
+            let before = std::mem::replace(&mut self.archiver.state().report.upkeep_error, error.clone());
+            if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
+                tracing::warn!(error, "the archive's upkeep fails");
+            }
+            sleep((upkeep.keep() / PASS_PART).min(PASS_INTERVAL_MAX)).await;
+        }
+    }
+}
+
+impl Upkeep<'_> {
+    fn keep(&self) -> Duration {
+        Duration::from_millis(self.term.archiver.settings().keep_ms)
+    }
+
+    /// The present chain, unless the next round replaces it.
+    fn chain(&self) -> Option<Chain> {
+        let head = self.term.head.lock();
+        head.chain().filter(|_| head.replacement.is_none()).cloned()
+    }
+
+    async fn pass(&mut self) -> Result<(), RoundError> {
+        let archiver = self.term.archiver;
+        let Some(chain) = self.chain() else { return Ok(()) };
+        let archive = archiver.open()?;
+        let listing = archive.list(&chain.generation.cluster_id).await?;
+        self.ages.follow(listing.points(), archiver.cluster.clock().wall_ms(), archiver.settings().keep_ms);
+
+        match self.check(&archive, &listing, &chain).await {
+            Err(error @ FormatError::Damaged { .. }) => self.term.note_damage(&error),
+            checked => checked?,
+        }
+        // Pruning comes first, since a full place takes no new generation.
+        self.prune(&archive, &listing.cluster_id).await;
+        if let Some(chain) = self.chain()
+            && self.is_spent(&chain).await
+        {
+            self.renew(&archive, chain).await?;
+        }
+        Ok(())
+    }
+
+    async fn check(&mut self, archive: &Archive, listing: &Listing, chain: &Chain) -> Result<(), FormatError> {
+        let unread = self.term.head.lock().unread.clone();
+        if let Some(first) = unread.filter(|first| first.generation == chain.generation) {
+            archive.read_back(listing, &first, &mut |_, _| Ok(()), &|_| ()).await?;
+            self.term.head.lock().unread.take_if(|unread| *unread == first);
+        }
+
+        if let Some(last) = chain.last.as_ref().filter(|_| self.compared.elapsed() >= DAY) {
+            archive.resume(listing, last).await?;
+            self.compared = Instant::now();
+        }
+        let damaged = self.term.head.lock().damaged;
+        if damaged.unwrap_or(self.term.began).elapsed() >= DAY {
+            self.term.archiver.state().report.damage = None;
+        }
+        Ok(())
+    }
+
+    async fn prune(&mut self, archive: &Archive, cluster_id: &str) {
+        if self.unpruned.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry) {
+            return;
+        }
+
+        // Pruning reads a whole generation before it deletes, so it is neither begun in vain nor repeated at once.
+        let keep_ms = self.term.archiver.settings().keep_ms;
+        let ages = &self.ages;
+        let (pruned, delay) = match archive.store.delete(&format!("{PROBES}absent")).await {
+            Ok(()) => {
+                let pruned = archive.prune(cluster_id, &|point| ages.is_old(point, keep_ms), &|_| ()).await;
+                (pruned, self.keep().min(DAY))
+            }
+            Err(error) => (Err(error.into()), Duration::ZERO),
+        };
+
+        self.unpruned = None;
+        match pruned {
+            Ok(0) => {}
+            Ok(objects) => tracing::info!(objects, "the archive is pruned"),
+            Err(error) => {
+                self.term.note_damage(&error);
+                self.unpruned = Some((format!("old points are not deleted: {error}"), Instant::now() + delay));
+            }
+        }
+    }
+
+    /// A generation of one point holds nothing that the cluster has deleted, and a partial cluster gives no new one.
+    async fn is_spent(&self, chain: &Chain) -> bool {
+        let archiver = self.term.archiver;
+        let (Some(first), Some(last)) = (&chain.first, &chain.last) else { return false };
+        if first == last || last.is_partial {
+            return false;
+        }
+        if self.ages.is_old(first, archiver.settings().keep_ms) {
+            return true;
+        }
+        if chain.bytes <= GENERATION_BYTES_MIN {
+            return false;
+        }
+
+        let mut logs = BTreeMap::new();
+        for (group, bytes) in archiver.cluster.ask_all(Sizes {}).await.into_iter().flatten() {
+            let largest = logs.entry(group).or_insert(0);
+            *largest = bytes.max(*largest);
+        }
+        chain.bytes / 2 > logs.values().sum::<u64>()
+    }
+
+    async fn renew(&self, archive: &Archive, old: Chain) -> Result<(), RoundError> {
+        let archiver = self.term.archiver;
+        let empty = archive.begin(&archive.list(&old.generation.cluster_id).await?);
+        let copied = archiver.copy(archive, empty, Purpose::Renewal).await;
+        archiver.state().renewal = None;
+
+        let chain = copied?;
+        tracing::info!(generation = %chain.generation, "the archive has a new generation");
+        let mut head = self.term.head.lock();
+        head.unread.clone_from(&chain.first);
+        head.replacement = Some((old.generation, Basis::Chain(Box::new(chain))));
+        Ok(())
+    }
+}
