@@ -113,6 +113,17 @@ mod tests {
     }
 
     #[test]
+    fn a_restored_cluster_goes_on_archiving() {
+        let settings = Some(crate::controller::ArchiveSettings { every_ms: 60_000, keep_ms: 1 << 30 });
+        let mut image = Image::default();
+        assert!(image.set_archive(settings) && !image.set_archive(settings));
+
+        let stores = [(NodeId(1), StoreId(1))].into();
+        let new = image.snapshot().transplant("new".to_owned(), &stores, &BTreeSet::new()).unwrap();
+        assert_eq!(Image::restore(new).archive(), settings);
+    }
+
+    #[test]
     fn each_restore_gives_out_producer_ids_far_from_those_of_the_copied_cluster_and_of_other_restores() {
         let first_id = |store| {
             let copied = Snapshot { next_producer_id: 5_000, ..Image::default().snapshot() };

@@ -1,5 +1,7 @@
 //! One node from start to stop: opens the store, binds the listeners, finds its cluster, runs the actors, serves.
 //! Owns the order of starting and of stopping. A future without statics: the simulation runs many in one process.
+#[cfg(test)]
+mod archive_tests;
 mod background;
 mod doors;
 mod membership;

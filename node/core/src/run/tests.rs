@@ -24,7 +24,7 @@ use crate::log::AppendRequest;
 use crate::peer::queues::{Appended, Request, Response, Unpublished};
 use crate::queues::{ConsumerSpec, QueueEvent};
 use crate::seams::formats::Formats;
-use crate::seams::{EngineFactory, SystemClock, TcpNet};
+use crate::seams::{Clock, EngineFactory, SystemClock, TcpNet};
 
 /// Both in the runtime's paused time.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -44,6 +44,10 @@ async fn start() -> Node {
 }
 
 pub(super) async fn start_on(disk: SimDisk) -> Node {
+    start_with(Arc::new(OneDisk(disk)), Arc::new(SystemClock::new()), Extras::default()).await
+}
+
+pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Clock>, extras: Extras) -> Node {
     let free = Listener { bind: "127.0.0.1:0".parse().unwrap(), advertise: None };
     let amqp = Amqp { bind: Some(free.bind), ..Amqp::default() };
     let config = Config {
@@ -61,15 +65,10 @@ pub(super) async fn start_on(disk: SimDisk) -> Node {
         auto_create: AutoCreate::default(),
         admin_hosts: Vec::new(),
     };
-    let seams = Seams {
-        net: Arc::new(TcpNet),
-        clock: Arc::new(SystemClock::new()),
-        engine: Arc::new(OneDisk(disk)),
-        formats: Formats::OURS,
-    };
+    let seams = Seams { net: Arc::new(TcpNet), clock, engine, formats: Formats::OURS };
     let door: Option<Door> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
     let doors = Doors { admin: door, kafka: door, amqp: door, ..Doors::default() };
-    Node::start(config, Extras::default(), seams, doors).await.unwrap()
+    Node::start(config, extras, seams, doors).await.unwrap()
 }
 
 /// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.

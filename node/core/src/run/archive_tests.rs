@@ -1,0 +1,245 @@
+//! The archiver through its entries, on one real node in paused time, with a store and a clock that fail on demand.
+use std::ops::Range;
+use std::path::Path;
+
+use bytes::Bytes;
+use model::TopicId;
+use model::controller::security::{SecurityChange, UserChange};
+use model::controller::{Command, CreateTopics, NewTopic};
+use model::named::Named;
+use storage::engine::sim::SimDisk;
+use tokio::time::{Instant, timeout};
+
+use super::tests::{PATIENCE, start_with, use_until_it_serves};
+use super::*;
+use crate::access::{Caller, Permit};
+use crate::archive::{Archive, ArchiveStatus, ArchiverError, Generation, RoundState};
+use crate::config::{ArchiveConfig, Storage};
+use crate::seams::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+
+const EVERY: Duration = Duration::from_secs(10);
+const KEEP: Duration = Duration::from_secs(40);
+
+/// What outlasts a node: its disk, its place and its clock.
+#[derive(Clone)]
+struct World {
+    disk: SimDisk,
+    objects: MemoryStore,
+    began: Instant,
+    faults: Arc<parking_lot::Mutex<Faults>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Faults {
+    /// So many of the next packs are never stored.
+    hanging_packs: u32,
+    forbids_deleting: bool,
+    clock_ahead_ms: i64,
+}
+
+impl ObjectStore for World {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
+        let mut faults = self.faults.lock();
+        if name.ends_with(".pack") && faults.hanging_packs > 0 {
+            faults.hanging_packs -= 1;
+            return Box::pin(std::future::pending());
+        }
+        self.objects.put(name, bytes)
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
+        self.objects.get(name, range)
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
+        self.objects.list(prefix)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
+        if self.faults.lock().forbids_deleting {
+            return Box::pin(std::future::ready(Err(ObjectError::Failed("AccessDenied".to_owned()))));
+        }
+        self.objects.delete(name)
+    }
+}
+
+impl EngineFactory for World {
+    fn open(&self, _: &Path, _: &Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+        Ok(self.disk.open())
+    }
+
+    fn open_archive(&self, _: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
+        Ok(Arc::new(self.clone()))
+    }
+}
+
+impl Clock for World {
+    fn wall_ms(&self) -> i64 {
+        1_800_000_000_000 + self.monotonic().as_millis() as i64 + self.faults.lock().clock_ahead_ms
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.began.elapsed()
+    }
+}
+
+struct Scene {
+    world: World,
+    node: Node,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let objects = MemoryStore::default();
+        Self::start(World { disk: SimDisk::new(1), objects, began: Instant::now(), faults: Arc::default() }).await
+    }
+
+    async fn start(world: World) -> Self {
+        let archive = ArchiveConfig { to: "s3://bucket".parse().ok(), ..ArchiveConfig::default() };
+        let extras = Extras { archive, ..Extras::default() };
+        let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
+        timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+        Self { world, node }
+    }
+
+    async fn on(&self) -> Result<(), ArchiverError> {
+        self.node.rooms.archiver.on(&Caller::owner(), Some(EVERY), Some(KEEP)).await
+    }
+
+    async fn status(&self) -> ArchiveStatus {
+        self.node.rooms.archiver.status().await
+    }
+
+    async fn now(&self) -> ArchiveStatus {
+        let ticket = self.node.rooms.archiver.now(&Caller::owner()).await.unwrap();
+        for _ in 0..1_000 {
+            let status = self.status().await;
+            if status.state_of(ticket) == RoundState::Ended {
+                return status;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        panic!("the round does not end");
+    }
+
+    async fn control(&self, command: Command) {
+        self.node.rooms.cluster.control(Permit::node(command)).await.unwrap();
+    }
+
+    /// Creates a topic, and makes a point.
+    async fn change(&self, number: u8) -> ArchiveStatus {
+        let topics = vec![NewTopic { partitions: 1, ..NewTopic::named(number.to_string(), TopicId([number; 16])) }];
+        self.control(Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false })).await;
+        self.now().await
+    }
+
+    async fn generations(&self) -> Vec<Generation> {
+        let archive = Archive::new(Arc::new(self.world.objects.clone()), None);
+        archive.list(&self.node.rooms.cluster_id()).await.unwrap().generations
+    }
+
+    async fn delete(&self, ending: &str) {
+        let objects = self.world.objects.list("").await.unwrap();
+        let object = objects.iter().find(|object| object.name.ends_with(ending)).unwrap();
+        self.world.objects.delete(&object.name).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_cluster_stays_young_without_points_also_after_a_restart() {
+    let scene = Scene::new().await;
+    let archiver = &scene.node.rooms.archiver;
+    assert!(matches!(archiver.now(&Caller::owner()).await, Err(ArchiverError::Off)));
+    let refused = archiver.on(&Caller::owner(), Some(EVERY / 2), None).await.unwrap_err();
+    assert_eq!(refused.to_string(), "every must be from 10s to 36500d");
+    assert_eq!(scene.world.objects.requests(), 0);
+
+    archiver.on(&Caller::owner(), Some(EVERY), None).await.unwrap();
+    sleep(2 * EVERY).await;
+    let before = scene.status().await.last_point.unwrap();
+    sleep(4 * EVERY).await;
+    let status = scene.status().await;
+    assert!(status.age_ms.is_some_and(|age_ms| age_ms < 11_000) && !status.is_stale, "{status:?}");
+    assert_eq!(status.last_point, Some(before));
+
+    scene.node.stop().await;
+    scene.world.faults.lock().hanging_packs = 1;
+    let scene = Scene::start(scene.world).await;
+    let status = scene.status().await;
+    assert!(status.age_ms.is_none() && !status.is_stale, "{status:?}");
+    assert_eq!(scene.now().await.error, None);
+    assert_eq!(scene.generations().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop() {
+    let scene = Scene::new().await;
+    scene.world.faults.lock().hanging_packs = u32::MAX;
+    scene.on().await.unwrap();
+    timeout(EVERY, use_until_it_serves(scene.node.rooms())).await.unwrap();
+
+    let status = scene.now().await;
+    assert!(status.is_stale && status.age_ms.is_none(), "{status:?}");
+    assert!(status.error.unwrap().contains("gave no answer in 30 seconds"));
+
+    sleep(2 * EVERY).await;
+    assert!(scene.status().await.copying.is_some());
+    timeout(EVERY, scene.node.stop()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_time_that_has_passed_prunes_and_a_place_that_forbids_it_still_gets_points() {
+    let scene = Scene::new().await;
+    scene.on().await.unwrap();
+    scene.now().await;
+    scene.change(1).await;
+    let first = scene.generations().await.remove(0).name;
+    sleep(KEEP + 2 * EVERY).await;
+    assert_eq!(scene.generations().await.len(), 2);
+
+    scene.world.faults.lock().clock_ahead_ms = 10 * 365 * 86_400_000;
+    assert_eq!(scene.change(2).await.error, None);
+    sleep(EVERY).await;
+    assert_eq!(scene.generations().await[0].name, first);
+
+    scene.world.faults.lock().forbids_deleting = true;
+    sleep(KEEP + EVERY).await;
+    let status = scene.change(3).await;
+    assert_eq!((status.error, status.is_stale), (None, false));
+    assert_eq!(status.warnings, ["old points are not deleted: AccessDenied"]);
+
+    scene.world.faults.lock().forbids_deleting = false;
+    sleep(2 * EVERY).await;
+    assert_ne!(scene.generations().await[0].name, first);
+    assert!(scene.status().await.warnings.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_the_points() {
+    let scene = Scene::new().await;
+    scene.on().await.unwrap();
+    scene.now().await;
+    scene.change(1).await;
+
+    scene.delete(".point").await;
+    let status = scene.now().await;
+    assert!(status.error.is_none() && status.damage.unwrap().contains("is missing"));
+    assert_eq!(scene.generations().await.len(), 2);
+
+    scene.delete("flotilla-archive.txt").await;
+    assert!(scene.now().await.error.unwrap().contains("marker"));
+    scene.on().await.unwrap();
+    let before = scene.now().await.last_point;
+
+    let user = UserChange { name: "ann".to_owned(), ..UserChange::default() };
+    scene.control(Command::Secure(Named(vec![SecurityChange::PutUser(user)]))).await;
+    let status = scene.now().await;
+    assert!(status.error.unwrap().contains("archive.key_file"));
+    assert_eq!(status.last_point, before);
+    assert!(scene.on().await.unwrap_err().to_string().contains("archive.key_file"));
+
+    scene.node.rooms.archiver.off(&Caller::owner()).await.unwrap();
+    let requests = scene.world.objects.requests();
+    sleep(2 * EVERY).await;
+    assert_eq!((scene.status().await, scene.world.objects.requests()), (ArchiveStatus::default(), requests));
+}
