@@ -35,20 +35,8 @@ impl Archive {
         progress: OnProgress<'_>,
     ) -> Result<Manifest, FormatError> {
         let folder = BackupFolder::create(folder)?;
-        let fetched = async {
-            let open = self.open(listing, point, Others::Skipped, progress).await?;
-            let groups = match topic {
-                Some(topic) => open.groups_for(topic).await?,
-                None => open.chain.group_ids(),
-            };
-            let written = open.write(&groups, &folder).await;
-            if written.is_err() {
-                // The first error is the one to tell.
-                groups.iter().for_each(|group| drop(folder.discard_part(*group)));
-            }
-            written
-        };
-        let fetched = fetched.await;
+        let fetched =
+            async { self.open(listing, point, Others::Skipped, progress).await?.fetch(topic, &folder).await }.await;
         self.advise(listing, point, fetched, progress).await
     }
 
@@ -97,6 +85,20 @@ impl Archive {
 }
 
 impl OpenPoint<'_> {
+    async fn fetch(&self, topic: Option<&str>, folder: &BackupFolder) -> Result<Manifest, FormatError> {
+        let groups = match topic {
+            Some(topic) => self.groups_for(topic).await?,
+            None => self.chain.group_ids(),
+        };
+        let written = self.write(&groups, folder).await;
+        if written.is_err() {
+            for group in groups {
+                let _first_error_counts = folder.discard_part(group);
+            }
+        }
+        written
+    }
+
     async fn image(&self) -> Result<Arc<Image>, FormatError> {
         let group = GroupId::CONTROLLER;
         let size = self.chain.groups.get(&group).map(|group| group.bytes);
@@ -105,7 +107,7 @@ impl OpenPoint<'_> {
         }
 
         let mut bytes = Vec::new();
-        let mut take = |_: GroupId, frames: &[u8]| {
+        let mut take = |_: GroupId, frames: &[u8]| -> Result<(), FormatError> {
             bytes.extend_from_slice(frames);
             Ok(())
         };
@@ -134,7 +136,7 @@ impl OpenPoint<'_> {
         let mut manifest = self.manifest();
         manifest.parts.values_mut().for_each(|part| part.bytes = 0);
         let mut files = BTreeMap::new();
-        let mut take = |group: GroupId, frames: &[u8]| {
+        let mut take = |group: GroupId, frames: &[u8]| -> Result<(), FormatError> {
             let (mut file, mut bytes) = match files.remove(&group) {
                 Some(open) => open,
                 None => (folder.write_part(group)?, 0),
@@ -162,7 +164,7 @@ impl OpenPoint<'_> {
             let fault = format!("has a copy of {} that cannot be replayed: {error}", self.chain.groups[&group].name);
             FormatError::damaged(self.name, &fault)
         };
-        let mut take = |group: GroupId, frames: &[u8]| {
+        let mut take = |group: GroupId, frames: &[u8]| -> Result<(), FormatError> {
             let Some((topic, _)) = image.partition_of_group(group) else { return Ok(()) };
             let copy = copies.entry(group).or_default();
             copy.take(frames, topic.is_internal()).map_err(|error| invalid(group, error))

@@ -26,7 +26,7 @@ impl Archive {
     pub async fn prune(
         &self,
         cluster_id: &str,
-        is_old: &(dyn Fn(&PointName) -> bool + Sync),
+        is_old: IsOld<'_>,
         progress: OnProgress<'_>,
     ) -> Result<u64, FormatError> {
         let mut listing = self.list(cluster_id).await?;
