@@ -45,7 +45,7 @@ pub trait Nodes: Sync {
 /// The cluster before a pause. A look only saves a pause that would be in vain: the cuts decide what a copy holds.
 pub struct Look {
     pub cluster_id: String,
-    /// The nodes that answer, in order.
+    /// The nodes that answer, in the order in which they are asked.
     pub nodes: Vec<NodeId>,
     /// The node that makes the copy, if a node does.
     pub own: Option<NodeId>,

@@ -61,7 +61,9 @@ impl Backups {
     fn look_now(&self, required: &mut Option<BTreeSet<GroupId>>) -> Look {
         let cluster = &self.cluster;
         let image = cluster.image();
-        let (nodes, away): (Vec<NodeId>, Vec<NodeId>) = image.nodes.keys().copied().partition(|id| self.reaches(*id));
+        let (mut nodes, away): (Vec<_>, Vec<_>) = image.nodes.keys().copied().partition(|node| self.reaches(*node));
+        // This node cuts its replicas in the copy's task, so the requests to the others must be on their way by then.
+        nodes.sort_by_key(|node| *node == cluster.node_id());
         let absences: String = away.iter().map(|node| format!("; node {node} does not answer")).collect();
 
         let mut groups = NodeCut::default();
