@@ -2,6 +2,7 @@
 //! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and refuse nodes.
 mod admin;
 mod backup;
+mod backup_increments;
 mod clocks;
 mod console;
 mod consumers;
