@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::ages::Ages;
 use super::chain::Chain;
@@ -34,15 +34,20 @@ struct Upkeep<'a> {
 impl Term<'_> {
     pub(super) async fn keep_up(&self) {
         let mut upkeep = Upkeep { term: self, ages: Ages::default(), compared: self.began, unpruned: None };
+        let mut passed: Option<Instant> = None;
         loop {
             self.round_ended.notified().await;
+            if passed.is_some_and(|at| at.elapsed() < (upkeep.keep() / PASS_PART).min(PASS_INTERVAL_MAX)) {
+                continue;
+            }
+
             let failed = upkeep.pass().await.err().map(|error| format!("a check or a new generation fails: {error}"));
             let error = failed.or_else(|| upkeep.unpruned.as_ref().map(|(words, _)| words.clone()));
             let before = std::mem::replace(&mut self.archiver.state().report.upkeep_error, error.clone());
             if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
                 tracing::warn!(error, "the archive's upkeep fails");
             }
-            sleep((upkeep.keep() / PASS_PART).min(PASS_INTERVAL_MAX)).await;
+            passed = Some(Instant::now());
         }
     }
 }
