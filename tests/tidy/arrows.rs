@@ -20,8 +20,9 @@ const CRATES: &[(&str, &[&str])] = &[
     ("node/nats", BELOW_LEAVES),
     ("node/admin", BELOW_LEAVES),
     ("node/console", BELOW_LEAVES),
+    ("node/s3", &["node/core"]),
     // The commands read `/v1` with the types that wrote it.
-    ("node/cli", &["model", "wire", "storage", "raft", "node/core", "node/admin"]),
+    ("node/cli", &["model", "wire", "storage", "raft", "node/core", "node/admin", "node/s3"]),
     ("node", &["model", "node"]),
     ("node/embedded", &["model", "wire", "storage", "node"]),
     ("sim", &["model", "wire", "storage", "raft", "node"]),
@@ -87,6 +88,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("ractor", &["node/core/src/actors"]),
     ("rustls", &["node/core/src/seams/tls/"]),
     ("rcgen", &["node/core/src/seams/tls/"]),
+    ("object_store", &["node/s3/"]),
     ("turmoil", &["sim/"]),
     ("kacrab_protocol", &["wire/"]),
 ];
@@ -161,11 +163,13 @@ pub fn linked(tree: &Tree) -> Vec<String> {
         ("sim", "librocksdb-sys"),
         ("sim", "ring"),
         ("sim", "axum"),
+        ("sim", "object_store"),
         ("flotilla", "turmoil"),
         ("flotilla", "amq-protocol"),
         ("flotilla-embedded", "tikv-jemalloc"),
         ("flotilla-embedded", "clap"),
         ("flotilla-embedded", "rustls"),
+        ("flotilla-embedded", "object_store"),
     ] {
         let listed = Command::new(env!("CARGO"))
             .args(["tree", "--locked", "--offline", "--edges", "normal", "--prefix", "none", "-p", package])
