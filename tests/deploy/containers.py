@@ -99,6 +99,7 @@ def alone() -> None:
     name = run("buildah", "from", "--pull-never", "localhost/flotilla")
     inside = ["buildah", "run", "--isolation", "chroot", "--env", "FLOTILLA__INSECURE=true", name, "--"]
     assert run(*inside, "id", "-u") == str(Pod(0).spec["securityContext"]["runAsUser"]) != "0"
+    assert int(run(*inside, "grep", "-c", "BEGIN CERTIFICATE", "/etc/ssl/certs/ca-certificates.crt")) > 50
     assert not succeeds(*probe.enter, *probe.default_command, timeout=60), "open ports need consent"
     assert not probe.is_healthy()
     subprocess.Popen(inside + probe.default_command, stdin=subprocess.DEVNULL)

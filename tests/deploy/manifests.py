@@ -211,9 +211,37 @@ def external() -> None:
         assert refusal.returncode != 0 and words in refusal.stderr, (mistake, refusal.stderr)
 
 
+def archive() -> None:
+    assert rendered("--set=archive=null,serviceAccountName=null") == PLAIN, "the values of an older release lack both"
+    bucket = "--set=archive.to=s3://ships/prod,archive.secretName=own"
+    assert "flotilla archive on" in notes(bucket) and "WARNING" not in notes(bucket) and "archive" not in notes()
+
+    more = "--set=archive.endpoint=https://127.0.0.1:3900,archive.region=north,tls.secretName=other"
+    pod = Pod(0, rendered(bucket, more)["StatefulSet/flotilla"])
+    node, mounts = settings(pod.command, pod.env), {mount["name"]: mount["mountPath"] for mount in pod.container["volumeMounts"]}
+    folders = {volume["secret"]["secretName"]: mounts[volume["name"]] for volume in pod.spec["volumes"]}
+    assert [node[f"archive.{key}"] for key in ("to", "endpoint", "region", "role")] == ["s3://ships/prod", "https://127.0.0.1:3900", "north", False]
+    assert [node["archive.key_file"], node["archive.credentials_file"]] == [f"{folders['own']}/{key}" for key in ("key", "credentials")]
+    assert node["tls.key"] == f"{folders['other']}/tls.key"
+
+    pod = Pod(0, rendered(bucket, "--set=archive.role=true,serviceAccountName=writer")["StatefulSet/flotilla"])
+    node = settings(pod.command, pod.env)
+    assert node["archive.role"] and not node["archive.credentials_file"] and pod.spec["serviceAccountName"] == "writer"
+
+    for mistake, words in {
+        "archive.to=/mnt/archive": "Give s3://",
+        "archive.secretName=": "needs archive.secretName",
+        "archive.to=s3://me:hunter2@ships": "holds a login",
+        "settings.archive.endpoint=https://me:hunter2@127.0.0.1": "holds a login",
+    }.items():
+        refusal = subprocess.run([*RENDER, bucket, "--set", mistake], capture_output=True, text=True)
+        assert refusal.returncode != 0 and words in refusal.stderr and "hunter2" not in refusal.stderr, (mistake, refusal.stderr)
+
+
 def chart() -> None:
     notes_and_racks()
     external()
+    archive()
     assert rendered() == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
     nested = ["--set=settings.runtime.workers=4", "--set=settings.log.level=null"]

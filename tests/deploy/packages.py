@@ -25,7 +25,7 @@ def contents() -> None:
     (root / "usr/local").mkdir()
     run("tar", "-xf", archive, "-C", root / "usr/local", "--strip-components=1")
     listed = (deb.parent / "CONTENTS.txt").read_text()
-    assert "\nopenraft v" in listed and f"({REPOSITORY}" not in listed
+    assert "\nopenraft v" in listed and "\nobject_store v" in listed and f"({REPOSITORY}" not in listed
 
     for prefix, lib in (("usr", "lib"), ("usr/local", "usr/local/lib")):
         assert f"ExecStart=/{prefix}/bin/flotilla server" in (root / lib / "systemd/system/flotilla.service").read_text()
@@ -38,6 +38,7 @@ def contents() -> None:
     depends = run("dpkg-deb", "--field", deb, "Depends")
     needed = max(map(int, re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", BINARY))))
     assert int(re.search(r"libc6 \(>= 2\.(\d+)", depends)[1]) >= needed and "libstdc++6" in depends, depends
+    assert run("dpkg-deb", "--field", deb, "Recommends") == "ca-certificates"
 
 
 def lint() -> None:

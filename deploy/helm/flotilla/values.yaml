@@ -54,6 +54,21 @@ tls:
   # Names in the certificates of the cluster's CA beside those of the Services and pods, for example that of a load balancer.
   names: []
 
+archive:
+  # Where `flotilla archive on` keeps its copy of the cluster: s3://BUCKET/PREFIX. See docs/install.md.
+  to: ""
+  # For example https://s3.example.com. Empty: Amazon's.
+  endpoint: ""
+  region: ""
+  # An existing Secret, mounted at /etc/flotilla/archive. Its `key` encrypts the archive: keep a copy outside this cluster.
+  # Its `credentials` has the form of ~/.aws/credentials.
+  secretName: ""
+  # true: the nodes use the cloud's role of their service account or machine, and the Secret needs no `credentials`.
+  role: false
+
+# An existing ServiceAccount for the pods, such as one that is bound to a role. Empty: the namespace's default.
+serviceAccountName: ""
+
 # Further settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
 # They become arguments, which others can see: put secrets into the Secret.
 settings: {}

@@ -52,6 +52,38 @@
 {{- else }}
 {{- $_ := merge $settings (dict "tls.names" (concat $hosts ($tls.names | default list) | join ",")) }}
 {{- end }}
+{{- $_ := merge $settings (include "flotilla.archive" . | fromJson) }}
+{{- range list "archive.to" "archive.endpoint" }}
+{{- if contains "@" (get $settings .) }}
+{{- fail (printf "%s holds a login, which would show in the pods' arguments. Put it into the key `credentials` of archive.secretName." .) }}
+{{- end }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
+{{- /* The settings that the values under `archive` come to, as a JSON map. Empty without `archive.to`. */}}
+{{- define "flotilla.archive" -}}
+{{- $archive := .Values.archive | default dict }}
+{{- $settings := dict }}
+{{- if $archive.to }}
+{{- if not (hasPrefix "s3://" $archive.to) }}
+{{- fail "archive.to is no bucket, and a folder would be lost with its pod's volume. Give s3://BUCKET/PREFIX." }}
+{{- end }}
+{{- if not $archive.secretName }}
+{{- fail "archive.to needs archive.secretName: a Secret whose `key` encrypts the archive, and whose `credentials` opens the bucket." }}
+{{- end }}
+{{- $settings = dict "archive.to" $archive.to "archive.key_file" "/etc/flotilla/archive/key" }}
+{{- range $name := list "endpoint" "region" }}
+{{- with get $archive $name }}
+{{- $_ := set $settings (print "archive." $name) (toString .) }}
+{{- end }}
+{{- end }}
+{{- if eq (toString $archive.role) "true" }}
+{{- $_ := set $settings "archive.role" "true" }}
+{{- else }}
+{{- $_ := set $settings "archive.credentials_file" "/etc/flotilla/archive/credentials" }}
+{{- end }}
+{{- end }}
 {{- toJson $settings }}
 {{- end }}
 
@@ -79,12 +111,13 @@
 {{- /* The given values that the chart does not read, with commas. A template cannot read values.yaml, so its keys stand here again. */}}
 {{- define "flotilla.unknownValues" -}}
 {{- $whole := list "replicas" "secret" "secure" "settings" "adminHosts" "stopWaitSeconds" "resources" "antiAffinity" }}
-{{- $whole = concat $whole (list "nodeSelector" "tolerations" "rackLabel" "racks" "clients" "clusterDomain") }}
+{{- $whole = concat $whole (list "nodeSelector" "tolerations" "rackLabel" "racks" "clients" "clusterDomain" "serviceAccountName") }}
 {{- /* Helm gives these to a subchart. */}}
 {{- $whole = concat $whole (list "global" "enabled") }}
 {{- $sections := dict "image" (list "repository" "tag" "pullSecrets") "tls" (list "secretName" "names") "storage" (list "size" "className") }}
 {{- $sections = merge $sections (dict "redis" (list "enabled") "nats" (list "enabled") "metrics" (list "public")) }}
 {{- $_ := set $sections "external" (list "enabled" "type" "hosts" "hostPattern" "port" "annotations" "sourceRanges" "insecure") }}
+{{- $_ := set $sections "archive" (list "to" "endpoint" "region" "secretName" "role") }}
 {{- $unknown := list }}
 {{- range $name, $value := .Values }}
 {{- if and (hasKey $sections $name) (kindIs "map" $value) }}

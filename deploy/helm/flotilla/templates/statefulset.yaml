@@ -2,7 +2,12 @@
 {{- $secret := .Values.secret | default .Release.Name }}
 {{- $storage := include "flotilla.storage" . | fromJson }}
 {{- /* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
-{{- $certificate := (.Values.tls | default dict).secretName }}
+{{- $mounted := dict }}
+{{- range $name := list "archive" "tls" }}
+{{- with (get $.Values $name | default dict).secretName }}
+{{- $_ := set $mounted $name . }}
+{{- end }}
+{{- end }}
 {{- $stopWait := dig "stopWaitSeconds" 1800 .Values.AsMap | toJson | trimAll "\"" }}
 {{- if not (regexMatch "^(0|[1-9][0-9]*)$" $stopWait) }}
 {{- fail (printf "stopWaitSeconds is %s. Give a whole number of seconds, such as 1800." $stopWait) }}
@@ -46,6 +51,9 @@ spec:
       labels: {{ include "flotilla.labels" . }}
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9640", prometheus.io/path: /metrics }
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       # The time of preStop, and half a minute for the node.
@@ -170,11 +178,15 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/flotilla }
-      {{- with $certificate }}
-            - { name: tls, mountPath: /etc/flotilla/tls, readOnly: true }
+            {{- range $name, $_ := $mounted }}
+            - { name: {{ $name }}, mountPath: /etc/flotilla/{{ $name }}, readOnly: true }
+            {{- end }}
+      {{- with $mounted }}
       volumes:
         # The mode is 0440: fsGroup lets the node read the key.
-        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
+        {{- range $name, $secretName := . }}
+        - { name: {{ $name }}, secret: { secretName: {{ quote $secretName }}, defaultMode: 288 } }
+        {{- end }}
       {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }
