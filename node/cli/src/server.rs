@@ -1,17 +1,18 @@
 //! `flotilla server`: one node in this process until SIGTERM, SIGINT or the end of its parent.
 //! Owns the real seams and the runtime; everything else is `node::run`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use clap::Args;
 use node_core::config::keys::PREFIX;
 use node_core::config::load::{Loaded, Sources, load};
 use node_core::config::settings::Settings;
 use node_core::config::units::Raw;
-use node_core::config::{Config, Extras, Limits};
+use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
 use node_core::seams::files::Files;
-use node_core::seams::{Rocks, Seams, Stop};
+use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Rocks, Seams, Stop};
 use node_core::{Doors, Error, Node, telemetry};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
@@ -163,9 +164,23 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// RocksDB, and an archive that may be in S3.
+struct RocksAndS3;
+
+impl EngineFactory for RocksAndS3 {
+    fn open(&self, data: &Path, options: &Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+        Rocks.open(data, options)
+    }
+
+    fn open_archive(&self, archive: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
+        node_s3::open(archive)
+    }
+}
+
 async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop) -> Result<(), Error> {
     let data = config.data.clone();
-    let node = Node::start(config, extras, Seams::real(), doors).await?;
+    let seams = Seams { engine: Arc::new(RocksAndS3), ..Seams::real() };
+    let node = Node::start(config, extras, seams, doors).await?;
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
         tracing::warn!(%error, "admin.token cannot be written, so this node's token is not known to any command");

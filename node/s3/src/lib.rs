@@ -1,2 +1,35 @@
-//! The archive's store in an S3 bucket.
+//! The archive's store in an S3 bucket, and the only owner of `object_store`.
+//! Invariant: a request goes only where the settings say. Only `archive.role` makes the environment count.
 #![forbid(unsafe_code)]
+
+mod bucket;
+mod credentials;
+mod failure;
+#[cfg(test)]
+mod tests;
+mod transport;
+
+use std::sync::Arc;
+
+use node_core::config::{ArchiveConfig, ArchivePlace};
+use node_core::seams::{FolderStore, ObjectError, ObjectStore, TcpNet};
+
+use bucket::BucketStore;
+
+/// Opens the folder or the bucket of `config`. Reads the credentials, and sends nothing yet.
+///
+/// # Errors
+/// A setting is missing or cannot work.
+pub fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
+    if let Some((key, problem)) = config.problems().first() {
+        return Err(ObjectError::Failed(format!("{key}: {problem}")));
+    }
+    match &config.to {
+        None => Err(ObjectError::Failed("the archive has no place: set archive.to".to_owned())),
+        Some(ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path))),
+        Some(ArchivePlace::Bucket { bucket, prefix }) => {
+            let login = credentials::login(config, |name| std::env::var(name).ok())?;
+            Ok(Arc::new(BucketStore::new(bucket, prefix, config, login, Arc::new(TcpNet))?))
+        }
+    }
+}

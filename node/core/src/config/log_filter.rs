@@ -8,8 +8,9 @@ use super::log_targets;
 /// The defaults under the user's filter. openraft logs every step of every group at `info`. `raft_inner` and the
 /// heartbeat worker log an error whenever they meet a stopping group, as at the deletion of a queue.
 /// `management` logs one for a change of members that meets a new leader; the caller gets that error and tries again.
+/// `object_store` logs each retry at `info`.
 const BASE: &str = "warn,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off,\
-                    openraft::raft::api::management=off";
+                    openraft::raft::api::management=off,object_store=warn";
 /// The crates that log.
 const TARGETS: [&str; 8] = ["flotilla", "model", "node", "openraft", "ractor", "raft", "storage", "wire"];
 

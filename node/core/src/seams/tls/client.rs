@@ -35,9 +35,17 @@ impl Client {
     /// # Errors
     /// `InvalidData` if the certificate is refused, or the connection's error.
     pub async fn connect(&self, plain: Stream, address: &str) -> io::Result<Stream> {
+        self.connect_to("the node, in its file tls.certificate,", plain, address).await
+    }
+
+    /// Like [`Self::connect`], to a server that errors call `peer`.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn connect_to(&self, peer: &str, plain: Stream, address: &str) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connected = Box::pin(self.0.connect(name, plain)).await;
-        connected.map(stream).map_err(|error| explained(error, "the node, in its file tls.certificate,"))
+        connected.map(stream).map_err(|error| explained(error, peer))
     }
 }

@@ -1,0 +1,124 @@
+//! Where the key for a bucket comes from: a file, or a cloud's role.
+//! Invariant: no builder leaves without a key unless `archive.role` is set, since it would ask the metadata address.
+//! Never quotes the file.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use node_core::config::ArchiveConfig;
+use node_core::seams::ObjectError;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The variables by which EKS, ECS and EC2 name a role and the service that has its keys.
+const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 8] = [
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", AmazonS3ConfigKey::WebIdentityTokenFile),
+    ("AWS_ROLE_ARN", AmazonS3ConfigKey::RoleArn),
+    ("AWS_ROLE_SESSION_NAME", AmazonS3ConfigKey::RoleSessionName),
+    ("AWS_ENDPOINT_URL_STS", AmazonS3ConfigKey::StsEndpoint),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", AmazonS3ConfigKey::ContainerCredentialsRelativeUri),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", AmazonS3ConfigKey::ContainerCredentialsFullUri),
+    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
+    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", AmazonS3ConfigKey::MetadataEndpoint),
+];
+
+/// A builder that knows how to log in, and nothing else. Its `Debug` shows the secret key.
+pub fn login(
+    config: &ArchiveConfig,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<AmazonS3Builder, ObjectError> {
+    if let Some(path) = &config.credentials_file {
+        let refused = |why: String| ObjectError::Failed(format!("archive.credentials_file {}: {why}", path.display()));
+        let text = read(path).map_err(|error| refused(error.to_string()))?;
+        return parse(&text).map_err(refused);
+    }
+    if !config.role {
+        let words = "a bucket needs credentials: set archive.credentials_file, or archive.role for a cloud's role";
+        return Err(ObjectError::Failed(words.to_owned()));
+    }
+
+    let mut builder = AmazonS3Builder::new();
+    for (name, key) in ROLE_VARIABLES {
+        if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
+            builder = builder.with_config(key, value.trim_end_matches('/'));
+        }
+    }
+    Ok(builder)
+}
+
+fn read(path: &Path) -> std::io::Result<String> {
+    let mut text = String::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// Takes the profile `default`, or the only one.
+fn parse(text: &str) -> Result<AmazonS3Builder, String> {
+    let mut profiles: BTreeMap<&str, BTreeMap<String, &str>> = BTreeMap::new();
+    let mut current = "default";
+    for line in text.trim_start_matches('\u{FEFF}').lines().map(str::trim) {
+        if let Some(header) = line.strip_prefix('[') {
+            current = header.split_once(']').map_or(header, |(name, _)| name).trim();
+        } else if let Some((name, value)) = line.split_once('=').filter(|_| !line.starts_with(['#', ';'])) {
+            profiles.entry(current).or_default().insert(name.trim().to_ascii_lowercase(), value.trim());
+        }
+    }
+    if profiles.len() > 1 && !profiles.contains_key("default") {
+        return Err("it has several profiles; name one of them [default]".to_owned());
+    }
+
+    let profile = profiles.get("default").or(profiles.values().next());
+    let value = |name: &str| match profile.and_then(|profile| profile.get(name)).copied().unwrap_or_default() {
+        "" => Ok(None),
+        value if value.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Some(value)),
+        _ => Err(format!("{name} holds a space or a character outside ASCII; copy it again")),
+    };
+    let (Some(id), Some(secret)) = (value("aws_access_key_id")?, value("aws_secret_access_key")?) else {
+        return Err("it needs the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`".to_owned());
+    };
+    let builder = AmazonS3Builder::new().with_access_key_id(id).with_secret_access_key(secret);
+    Ok(match value("aws_session_token")? {
+        Some(token) => builder.with_token(token),
+        None => builder,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_profile_or_the_only_one_counts() {
+        let keys = "aws_access_key_id = id\r\n# aws_access_key_id = old\r\nAWS_SECRET_ACCESS_KEY=a/b+c==\r\n";
+        let other = "[other]\naws_access_key_id = x\naws_secret_access_key = y\naws_session_token = z\n";
+        for text in [keys.to_owned(), format!("\u{FEFF}[own]\n{keys}"), format!("{other}[default]\n{keys}{other}")] {
+            let builder = parse(&text).unwrap();
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).unwrap(), "id");
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::SecretAccessKey).unwrap(), "a/b+c==");
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::Token), None);
+        }
+    }
+
+    #[test]
+    fn a_file_without_a_whole_key_is_refused_and_not_quoted() {
+        for (text, words) in [
+            ("", "needs the lines"),
+            ("id:swordfish", "needs the lines"),
+            ("aws_access_key_id =\naws_secret_access_key = swordfish", "needs the lines"),
+            ("aws_access_key_id = id\naws_secret_access_key = swordfish # new", "aws_secret_access_key holds a space"),
+            ("[a]\naws_access_key_id = id\n[b]\naws_secret_access_key = swordfish", "several profiles"),
+        ] {
+            let refusal = parse(text).unwrap_err();
+            assert!(refusal.contains(words) && !refusal.contains("sword"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn without_credentials_nothing_is_built_and_no_variable_is_read() {
+        let refusal = login(&ArchiveConfig::default(), |name| panic!("{name} is read")).unwrap_err().to_string();
+        assert!(refusal.contains("archive.credentials_file") && refusal.contains("archive.role"), "{refusal}");
+    }
+}

@@ -1,0 +1,87 @@
+//! Why a request failed, and what to mend.
+//! Never quotes an error of `object_store` or a body: those repeat the request, with its session token.
+
+use std::error::Error;
+
+use object_store::RetryError;
+
+pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the store runs";
+/// Longer than any code or region.
+const WORD_BYTES_MAX: usize = 48;
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{cause}; {advice}")]
+pub struct Failure {
+    pub cause: String,
+    advice: String,
+    /// S3's name for the error, if the store gave one.
+    pub code: Option<String>,
+}
+
+impl Failure {
+    pub fn new(cause: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { cause: cause.into(), advice: advice.into(), code: None }
+    }
+
+    /// `login` is the setting from which the access key comes.
+    pub fn of(error: &object_store::Error, login: &str) -> Self {
+        if let object_store::Error::InvalidPath { source } = error {
+            let cause = format!("an object has a name that cannot be handled ({})", source.to_string().escape_debug());
+            return Self::new(cause, "give the archive a prefix of its own in archive.to");
+        }
+        if let Some(failure) = find::<Self>(error) {
+            return failure.clone();
+        }
+        match find::<RetryError>(error).and_then(|refusal| Some((refusal.status()?, refusal.body()?))) {
+            Some((status, body)) => Self::refusal(status.as_u16(), body, login),
+            None => Self::new("there is no answer that can be understood", CHECK_ENDPOINT),
+        }
+    }
+
+    fn refusal(status: u16, body: &str, login: &str) -> Self {
+        let code = element(body, "Code");
+        // Garage has no codes of its own for a wrong clock and a full bucket.
+        let is_skewed = code == Some("RequestTimeTooSkewed") || body.contains("Date is too old");
+        let is_full = code.is_some_and(|code| code.contains("Quota")) || body.contains("quota is reached");
+        let advice = match (status, code.unwrap_or_default()) {
+            _ if is_skewed => "set this machine's clock, or the store's".to_owned(),
+            _ if is_full || status == 507 => "make room in the store, or raise the bucket's quota".to_owned(),
+            (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct archive.to".to_owned(),
+            (_, "AuthorizationHeaderMalformed" | "InvalidRegion" | "InvalidRegionName") => {
+                region_advice(element(body, "Region"))
+            }
+            (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => {
+                format!("check the access key of {login}, and that it may list, read, write and delete there")
+            }
+            (408 | 429 | 500.., _) => "the store is busy or broken; see its log".to_owned(),
+            _ => CHECK_ENDPOINT.to_owned(),
+        };
+        let cause = format!("the answer is {status} {}", code.unwrap_or("without a code of S3"));
+        Self { cause, advice, code: code.map(str::to_owned) }
+    }
+}
+
+/// `region` is the one that the store names.
+pub fn region_advice(region: Option<&str>) -> String {
+    match region.filter(|region| is_word(region)) {
+        Some(region) => format!("set archive.region to {region}"),
+        None => "check archive.region and archive.endpoint".to_owned(),
+    }
+}
+
+fn find<'a, T: Error + 'static>(mut error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    while !error.is::<T>() {
+        error = error.source()?;
+    }
+    error.downcast_ref()
+}
+
+/// The text of an XML element, if it is one word.
+fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    rest.split('<').next().filter(|text| is_word(text))
+}
+
+fn is_word(text: &str) -> bool {
+    (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}

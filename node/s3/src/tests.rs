@@ -1,0 +1,268 @@
+//! The store against a server that answers by a script. Its connections are pipes in memory, so no socket is opened.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use node_core::config::ArchiveConfig;
+use node_core::seams::{Listener, Net, ObjectError, ObjectStore, Stream, tls};
+use parking_lot::Mutex;
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+use crate::bucket::BucketStore;
+use crate::credentials::login;
+
+const STORE: &str = "127.0.0.1:1";
+const ROLES: &str = "127.0.0.1:2";
+const CREDENTIALS: &str = "aws_access_key_id=id\naws_secret_access_key=swordfish\naws_session_token=swordtail";
+/// An answer that never comes.
+const SILENCE: &str = "";
+
+#[derive(Clone, Default)]
+struct Mock {
+    /// One for each request. Once they are used up, the server closes its connections.
+    answers: Arc<Mutex<VecDeque<String>>>,
+    /// The heads, in lower case.
+    requests: Arc<Mutex<Vec<String>>>,
+    dialled: Arc<Mutex<Vec<String>>>,
+    tls: Option<Arc<tls::Server>>,
+}
+
+impl Net for Mock {
+    fn bind<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        unreachable!("a store does not listen")
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        self.dialled.lock().push(address.to_owned());
+        let (near, far) = Stream::pair();
+        tokio::spawn(self.clone().serve(far));
+        Box::pin(std::future::ready(Ok(near)))
+    }
+}
+
+impl Mock {
+    fn answering(answers: &[String]) -> Self {
+        Self { answers: Arc::new(Mutex::new(answers.iter().cloned().collect())), ..Self::default() }
+    }
+
+    async fn serve(self, mut stream: Stream) -> Option<()> {
+        if let Some(server) = &self.tls {
+            stream = Box::pin(server.accept(stream)).await.ok()?.0;
+        }
+        let mut stream = BufReader::new(stream);
+        loop {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                stream.read_line(&mut head).await.ok().filter(|bytes| *bytes > 0)?;
+            }
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok());
+            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.ok()?;
+            self.requests.lock().push(head.to_lowercase());
+
+            let answer = self.answers.lock().pop_front()?;
+            stream.write_all(answer.as_bytes()).await.ok()?;
+            stream.flush().await.ok()?;
+        }
+    }
+
+    fn store(&self) -> BucketStore {
+        self.store_with(ArchiveConfig::default(), &[])
+    }
+
+    fn store_with(&self, mut config: ArchiveConfig, variables: &[(&str, String)]) -> BucketStore {
+        let credentials = file(CREDENTIALS);
+        config.credentials_file = (!config.role).then(|| credentials.path().to_owned());
+        config.endpoint = config.endpoint.or(Some(format!("http://{STORE}")));
+        let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.clone());
+        BucketStore::new("ships", "prod", &config, login(&config, variable).unwrap(), Arc::new(self.clone())).unwrap()
+    }
+
+    fn request(&self, index: usize) -> String {
+        self.requests.lock()[index].clone()
+    }
+}
+
+fn file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    file
+}
+
+/// `head` is the status, and may go on with headers.
+fn answer(head: &str, body: &str) -> String {
+    format!("HTTP/1.1 {head}\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+}
+
+/// Like Amazon's, it repeats the session token.
+fn refusal(status: u16, code: &str, message: &str) -> String {
+    let body =
+        format!("<Error><Code>{code}</Code><Message>{message} swordtail</Message><Region>north</Region></Error>");
+    answer(&format!("{status} No"), &body)
+}
+
+fn page(key: &str, more: &str) -> String {
+    let object = format!("<Key>{key}</Key><Size>4</Size><LastModified>1970-01-01T00:00:02Z</LastModified>");
+    answer("200 OK", &format!("<ListBucketResult><Contents>{object}</Contents>{more}</ListBucketResult>"))
+}
+
+/// The words of a failed read, which hold no secret.
+async fn failure(store: &BucketStore) -> String {
+    let Err(ObjectError::Failed(words)) = store.get("a", 0..1).await else { panic!("the read does not fail") };
+    assert!(!words.contains("sword"), "{words}");
+    words
+}
+
+#[tokio::test]
+async fn four_plain_requests_share_one_connection() {
+    let mock = Mock::answering(&[
+        answer("200 OK", ""),
+        answer("206 Partial\r\ncontent-range: bytes 1-2/3", "bc"),
+        page("prod/g/a", "<NextContinuationToken>next</NextContinuationToken>"),
+        page("prod/g/b", ""),
+        answer("204 Deleted", ""),
+    ]);
+    let store = mock.store();
+    store.put("g/a", Bytes::from_static(b"abc")).await.unwrap();
+    assert_eq!(store.get("g/a", 1..u64::MAX).await.unwrap(), "bc");
+    let listed = store.list("g/").await.unwrap();
+    let listed: Vec<_> = listed.iter().map(|object| (object.name.as_str(), object.bytes, object.written_ms)).collect();
+    assert_eq!(listed, [("g/a", 4, 2_000), ("g/b", 4, 2_000)]);
+    store.delete("g/a").await.unwrap();
+
+    let put = mock.request(0);
+    assert!(put.starts_with("put /ships/prod/g/a ") && put.contains(&format!("host: {STORE}\r\n")), "{put}");
+    assert!(put.contains("x-amz-content-sha256: ba7816bf8f01cfea") && !put.contains("chunked"), "{put}");
+    assert!(mock.request(3).starts_with("get /ships?continuation-token=next&list-type=2&prefix=prod%2fg%2f "));
+    assert!(mock.request(4).starts_with("delete /ships/prod/g/a "));
+    assert_eq!(*mock.dialled.lock(), [STORE]);
+}
+
+#[tokio::test]
+async fn only_the_stores_own_word_makes_an_object_missing_or_short() {
+    let missing = refusal(404, "NoSuchKey", "");
+    let store = Mock::answering(&[missing.clone(), missing, refusal(416, "InvalidRange", "")]).store();
+    assert!(matches!(store.get("a", 0..1).await, Err(ObjectError::Missing(name)) if name == "a"));
+    store.delete("a").await.unwrap();
+    assert_eq!(store.get("a", 9..10).await.unwrap(), "");
+
+    let store = Mock::answering(&[answer("404 No", "<html>"), refusal(404, "NoSuchBucket", "")]).store();
+    assert!(failure(&store).await.contains("404 without a code of S3; check archive.endpoint"));
+    assert!(store.delete("a").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_names_its_code_and_what_to_mend() {
+    for (status, code, message, advice) in [
+        (403, "SignatureDoesNotMatch", "", "archive.credentials_file"),
+        (400, "ExpiredToken", "", "archive.credentials_file"),
+        (404, "NoSuchBucket", "", "archive.to"),
+        (400, "AuthorizationHeaderMalformed", "", "set archive.region to north"),
+        (403, "RequestTimeTooSkewed", "", "clock"),
+        (400, "InvalidRequest", "Bad request: Date is too old", "clock"),
+        (403, "AccessDenied", "Forbidden: Bucket size quota is reached", "make room"),
+        (507, "XMinioStorageFull", "", "make room"),
+        (503, "SlowDown", "", "busy"),
+    ] {
+        let words = failure(&Mock::answering(&vec![refusal(status, code, message); 5]).store()).await;
+        assert!(words.starts_with(&format!("cannot read s3://ships/prod/a: the answer is {status} {code}")), "{words}");
+        assert!(words.contains(advice), "{words}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_or_silent_store_is_asked_again_but_not_for_ever() {
+    let cut = "HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\nabc".to_owned();
+    let mock = Mock::answering(&[refusal(503, "SlowDown", ""), SILENCE.to_owned(), cut, answer("200 OK", "")]);
+    mock.store().put("a", vec![0; 100_000].into()).await.unwrap();
+    assert_eq!(mock.requests.lock().len(), 4);
+
+    assert!(failure(&Mock::answering(&vec![SILENCE.to_owned(); 9]).store()).await.contains("does not answer"));
+    assert!(failure(&Mock::default().store()).await.contains("broke"));
+}
+
+#[tokio::test]
+async fn a_redirect_is_not_followed() {
+    let head = format!("307 Moved\r\nlocation: http://{ROLES}/\r\nx-amz-bucket-region: north");
+    let mock = Mock::answering(&[answer(&head, "")]);
+    assert!(failure(&mock.store()).await.contains("set archive.region to north"));
+    assert_eq!(*mock.dialled.lock(), [STORE]);
+}
+
+#[tokio::test]
+async fn a_foreign_name_that_stops_a_listing_is_named() {
+    let words = Mock::answering(&[page("prod//odd", "")]).store().list("").await.unwrap_err().to_string();
+    assert!(words.contains("prod//odd") && words.contains("a prefix of its own"), "{words}");
+}
+
+#[tokio::test]
+async fn a_role_gets_its_key_once_from_the_metadata_service() {
+    let key = r#"{"AccessKeyId":"role","SecretAccessKey":"s","Token":"t","Expiration":"2200-01-01T00:00:00Z"}"#;
+    let mock = Mock::answering(&["session", "writer", key, "", ""].map(|body| answer("200 OK", body)));
+    let variables =
+        [("AWS_EC2_METADATA_SERVICE_ENDPOINT", format!("http://{ROLES}/")), ("AWS_ACCESS_KEY_ID", "other".to_owned())];
+    let store = mock.store_with(ArchiveConfig { role: true, ..ArchiveConfig::default() }, &variables);
+    for _ in 0..2 {
+        store.delete("a").await.unwrap();
+    }
+    assert!(mock.request(0).starts_with("put /latest/api/token ") && mock.request(4).contains("credential=role/"));
+    assert_eq!(*mock.dialled.lock(), [ROLES, STORE]);
+}
+
+#[tokio::test]
+async fn a_refused_role_is_named_without_its_token() {
+    let token = file("swordfish");
+    let variables = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().display().to_string()),
+        ("AWS_ROLE_ARN", "writer".to_owned()),
+        ("AWS_ENDPOINT_URL_STS", format!("http://{ROLES}")),
+    ];
+    let mock = Mock::answering(&[refusal(400, "InvalidIdentityToken", "swordfish")]);
+    let words = failure(&mock.store_with(ArchiveConfig { role: true, ..ArchiveConfig::default() }, &variables)).await;
+    assert!(words.starts_with("archive.role") && words.contains("400 InvalidIdentityToken"), "{words}");
+    assert!(mock.request(0).contains("webidentitytoken=swordfish"));
+}
+
+#[tokio::test]
+async fn a_store_must_show_a_certificate_of_the_given_ca() {
+    let valid_ms = 0..4_000_000_000_000;
+    let [own, other] = ["own", "other"].map(|name| tls::new_authority(name.to_owned(), valid_ms.clone()).unwrap());
+    let identity = tls::issue(&own, &["127.0.0.1".to_owned()], valid_ms).unwrap();
+    let server = Arc::new(tls::Server::new(&identity, None).unwrap());
+    let mock = Mock { tls: Some(server), ..Mock::answering(&[answer("200 OK", "")]) };
+    let trusting = |ca: &NamedTempFile| {
+        let endpoint = Some(format!("https://{STORE}"));
+        mock.store_with(ArchiveConfig { endpoint, ca: Some(ca.path().to_owned()), ..ArchiveConfig::default() }, &[])
+    };
+
+    let [own, other, empty] = [own.certificate.as_str(), other.certificate.as_str(), ""].map(file);
+    for ca in [&other, &empty] {
+        assert!(failure(&trusting(ca)).await.contains("check archive.ca"));
+    }
+    assert!(mock.requests.lock().is_empty());
+    trusting(&own).put("a", vec![0; 100_000].into()).await.unwrap();
+}
+
+#[test]
+fn a_setting_that_would_lead_elsewhere_is_refused() {
+    let credentials = file(CREDENTIALS);
+    for (bucket, region, endpoint, words) in [
+        ("a#b", "north", "http://127.0.0.1:1", "archive.to"),
+        ("a", "north/", "http://127.0.0.1:1", "archive.region"),
+        ("a", "north", "http://127.0.0.1:port", "archive.endpoint"),
+        ("a", "north", "http://me:swordfish@127.0.0.1:1", "archive.endpoint"),
+    ] {
+        let config = ArchiveConfig {
+            to: Some(format!("s3://{bucket}").parse().unwrap()),
+            region: Some(region.to_owned()),
+            endpoint: Some(endpoint.to_owned()),
+            credentials_file: Some(credentials.path().to_owned()),
+            ..ArchiveConfig::default()
+        };
+        let refusal = crate::open(&config).err().unwrap().to_string();
+        assert!(refusal.contains(words) && !refusal.contains("sword"), "{refusal}");
+    }
+}

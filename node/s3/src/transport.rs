@@ -1,0 +1,186 @@
+//! HTTP/1.1 for `object_store`, on the node's own sockets and TLS. Uses no proxy, and follows no redirect.
+//! Invariant: every wait has a deadline, and no task is started, so a dropped request frees its socket and its body.
+//! Never names more of a URL than its host: the query may hold a role's token.
+
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper_util::rt::TokioIo;
+use node_core::seams::{Net, tls};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+};
+use object_store::signer::Url;
+use parking_lot::Mutex;
+
+use crate::failure::{CHECK_ENDPOINT, Failure, region_advice};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the beginning of an answer, and for each further part.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// An upload gets the time that it takes at this rate, besides.
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// How far a declared length is believed: a pack fits.
+const RESERVED_BYTES_MAX: u64 = 32 << 20;
+/// Where Debian, Red Hat, SUSE and Alpine keep the public CAs.
+const SYSTEM_CAS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+pub struct Transport {
+    net: Arc<dyn Net>,
+    /// Replaces the system's CAs.
+    ca: Option<PathBuf>,
+    /// The last connection that served well. `object_store` makes a transport for each host.
+    idle: Mutex<Option<Connection>>,
+}
+
+struct Connection {
+    sender: SendRequest<HttpRequestBody>,
+    /// Reads and writes the socket while it is polled.
+    driver: Fuse<BoxFuture<'static, ()>>,
+}
+
+impl Transport {
+    pub fn new(net: Arc<dyn Net>, ca: Option<PathBuf>) -> Self {
+        Self { net, ca, idle: Mutex::new(None) }
+    }
+
+    async fn connection(&self, address: &str, is_encrypted: bool) -> Result<Connection, HttpError> {
+        let idle = self.idle.lock().take();
+        if let Some(mut idle) = idle
+            && drive(&mut idle.driver, idle.sender.ready()).await.is_ok()
+        {
+            return Ok(idle);
+        }
+
+        let client = if is_encrypted { Some(self.tls_client()?) } else { None };
+        let refused = |error: io::Error| {
+            let cause = format!("cannot connect to {address}: {error}");
+            match error.kind() {
+                io::ErrorKind::InvalidData => fatal(cause, "check archive.ca, and that archive.endpoint speaks HTTPS"),
+                _ => transient(HttpErrorKind::Connect, cause),
+            }
+        };
+        let mut stream = self.net.connect(address).await.map_err(refused)?;
+        stream.notice_death();
+        if let Some(client) = client {
+            stream = client.connect_to("the store", stream, address).await.map_err(refused)?;
+        }
+        let (sender, driver) = handshake(TokioIo::new(stream)).await.map_err(|error| broken(address, &error))?;
+        Ok(Connection { sender, driver: driver.map(drop).boxed().fuse() })
+    }
+
+    fn tls_client(&self) -> Result<tls::Client, HttpError> {
+        let path = self.ca.as_deref().or_else(|| SYSTEM_CAS.into_iter().map(Path::new).find(|path| path.exists()));
+        let path =
+            path.ok_or_else(|| fatal("this machine has no CAs", "install ca-certificates, or set archive.ca"))?;
+        let client = tls::Pem::read(path).and_then(|ca| tls::Client::new(&ca, None));
+        client.map_err(|error| fatal(error.to_string(), "check archive.ca"))
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transport").finish_non_exhaustive()
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Self::new(self.net.clone(), self.ca.clone())))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Transport {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_encrypted = request.uri().scheme_str() != Some("http");
+        let address = aim(&mut request).ok_or_else(|| fatal("the address is no URL", CHECK_ENDPOINT))?;
+        let mut connection = within(CONNECT_TIMEOUT, &address, self.connection(&address, is_encrypted)).await??;
+
+        let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
+        let answer = drive(&mut connection.driver, connection.sender.send_request(request));
+        let answer = within(ANSWER_TIMEOUT + upload, &address, answer).await?;
+        let (head, body) = answer.map_err(|error| broken(&address, &error))?.into_parts();
+        if head.status.is_redirection() {
+            let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
+            let cause = format!("{address} answers with a redirect ({}), which is not followed", head.status.as_u16());
+            return Err(fatal(cause, region_advice(region)));
+        }
+
+        let bytes = drive(&mut connection.driver, read(&address, body)).await?;
+        if head.status.is_success() {
+            *self.idle.lock() = Some(connection);
+        }
+        Ok(HttpResponse::from_parts(head, bytes.into()))
+    }
+}
+
+/// Moves the host from the request's URL into its header, spelt as in the signature. Returns `host:port`.
+fn aim(request: &mut HttpRequest) -> Option<String> {
+    let url = Url::parse(&request.uri().to_string()).ok()?;
+    let address = format!("{}:{}", url.host_str()?, url.port_or_known_default()?);
+    let host = if url.port().is_some() { address.as_str() } else { url.host_str()? };
+    request.headers_mut().insert(HOST, HeaderValue::from_str(host).ok()?);
+    request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("flotilla"));
+
+    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    *request.uri_mut() = format!("{}{query}", url.path()).parse().ok()?;
+    Some(address)
+}
+
+async fn read(address: &str, mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+    let mut bytes = Vec::with_capacity(body.size_hint().lower().min(RESERVED_BYTES_MAX) as usize);
+    while let Some(frame) = within(ANSWER_TIMEOUT, address, body.frame()).await? {
+        let part = frame.map_err(|error| broken(address, &error))?.into_data().unwrap_or_default();
+        if bytes.len() + part.len() > ANSWER_BYTES_MAX {
+            return Err(fatal(format!("{address} sends more than {ANSWER_BYTES_MAX} bytes"), CHECK_ENDPOINT));
+        }
+        bytes.extend_from_slice(&part);
+    }
+    Ok(bytes)
+}
+
+/// Awaits `work`, which fails by itself if the connection ends.
+async fn drive<T>(driver: &mut Fuse<BoxFuture<'static, ()>>, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    std::future::poll_fn(|context| {
+        let _has_ended = driver.poll_unpin(context);
+        work.poll_unpin(context)
+    })
+    .await
+}
+
+async fn within<T>(limit: Duration, address: &str, work: impl Future<Output = T>) -> Result<T, HttpError> {
+    let done = tokio::time::timeout(limit, work).await;
+    done.map_err(|_| transient(HttpErrorKind::Timeout, format!("{address} does not answer within {limit:?}")))
+}
+
+/// All our requests can be repeated, so it does not matter whether the store has seen this one.
+fn broken(address: &str, error: &hyper::Error) -> HttpError {
+    transient(HttpErrorKind::Request, format!("the connection to {address} broke: {error}"))
+}
+
+fn transient(kind: HttpErrorKind, cause: String) -> HttpError {
+    HttpError::new(kind, Failure::new(cause, CHECK_ENDPOINT))
+}
+
+/// `object_store` does not try again after this kind.
+fn fatal(cause: impl Into<String>, advice: impl Into<String>) -> HttpError {
+    HttpError::new(HttpErrorKind::InvalidRequest, Failure::new(cause, advice))
+}
