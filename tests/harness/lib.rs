@@ -17,6 +17,7 @@ pub mod power;
 pub mod program;
 mod proxy;
 pub mod redis;
+pub mod s3;
 mod servers;
 
 pub use cluster::{Cluster, Node, Options};
