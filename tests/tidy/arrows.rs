@@ -75,6 +75,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         ],
     ),
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "monitor", "rooms"]),
+    ("s3", &[]),
     ("client", &[]),
     ("bench", &["client", "cli", "cluster", "admin"]),
     (
