@@ -93,10 +93,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
 
     let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+    let reading = terminal::spinner("looking for what has aged")?;
     let expired = cluster.expired(soon_ms)?;
     let mut warnings = warnings(&cluster, &expired, soon_ms);
     let mut report = json!({ "time": time, "nodes": nodes, "expired": expired, "left_out": left_out });
     let aborted = cluster.aborted_transactions()?;
+    drop(reading);
     report["aborted_transactions"] = json!(aborted);
     if aborted > 0 {
         lines.push(("transactions", format!("{aborted} open, aborted")));

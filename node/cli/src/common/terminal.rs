@@ -1,10 +1,13 @@
 //! Text that fits the window. Output to a pipe or a file is never changed, so scripts see every column.
 
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::output;
+
+const BYTES: &str = "{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left";
 
 /// Columns of the window that standard output goes to; no limit without one.
 pub fn width() -> usize {
@@ -16,8 +19,27 @@ pub fn width() -> usize {
 
 /// Shows progress through `bytes` on standard error, until it is dropped.
 pub fn bytes_bar(label: &str, bytes: u64) -> anyhow::Result<ProgressBar> {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left")?;
+    let style = ProgressStyle::with_template(BYTES)?;
     Ok(ProgressBar::new(bytes).with_style(style).with_message(label.to_owned()).with_finish(ProgressFinish::AndClear))
+}
+
+/// Shows on standard error that work of unknown length goes on, until it is dropped.
+pub fn spinner(label: &str) -> anyhow::Result<ProgressBar> {
+    let style = ProgressStyle::with_template("{msg} {spinner} {elapsed}")?;
+    let spinner = ProgressBar::new_spinner().with_style(style).with_message(label.to_owned());
+    spinner.enable_steady_tick(Duration::from_millis(200));
+    Ok(spinner.with_finish(ProgressFinish::AndClear))
+}
+
+/// Turns a [`spinner`] into a bar, once the size of its work is known.
+pub fn show_bytes(bar: &ProgressBar, done: u64, total: u64) {
+    if bar.length().is_none()
+        && let Ok(style) = ProgressStyle::with_template(BYTES)
+    {
+        bar.set_style(style);
+    }
+    bar.set_length(total.max(done));
+    bar.set_position(done);
 }
 
 /// Whether no line is longer than `width`.

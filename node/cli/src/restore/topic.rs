@@ -166,7 +166,9 @@ impl Saved {
             return Ok(None);
         }
         let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
+        let reading = terminal::spinner("looking for what has aged")?;
         let expired = self.folder.expired(&self.manifest, &self.image, &self.topic, soon_ms)?;
+        drop(reading);
         if let Some(ExpiredRecords { retention_ms, records, .. }) = &expired {
             output::warn(format!(
                 "topic {name} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
@@ -314,6 +316,8 @@ struct Loader<'a> {
 impl Loader<'_> {
     /// Copies the committed records of `group` to the partition `index`.
     async fn partition(&mut self, saved: &Saved, group: GroupId, index: i32) -> anyhow::Result<()> {
+        // The bar stands still while the replay reads the whole log.
+        self.bar.set_message(format!("restoring partition {index}"));
         let mut replay = saved.folder.replay(group)?;
         let committed = saved.folder.committed_producers(&saved.manifest, &saved.image, replay.machine())?;
         let aborted = replay.machine().open_transactions().filter(|open| !committed.contains(&open.producer.id));

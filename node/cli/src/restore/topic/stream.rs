@@ -43,7 +43,9 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     let is_strings = old.is_strings();
     ensure!(!is_strings || options.new_name.is_none(), "a cluster has one log of Redis' strings: leave out --as");
     let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
+    let reading = terminal::spinner("reading")?;
     let mut log = saved.folder.replay(group)?;
+    drop(reading);
     ensure!(!log.machine().stream().is_loading(), "{} was itself being restored: use another backup", old.name);
     ensure!(!log.machine().stream().has_expired(), "{} had just expired: use an earlier backup", old.name);
 
