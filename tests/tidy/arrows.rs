@@ -53,7 +53,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("backup", &["peer", "base", "access", "cluster"]),
     ("archive", &["peer", "base", "access", "cluster", "backup"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
-    ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues"]),
+    ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues", "archive"]),
     (
         "rooms",
         &[
@@ -70,7 +70,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "admin",
         &[
             "backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "subjects",
-            "monitor", "rooms",
+            "monitor", "rooms", "archive",
         ],
     ),
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "monitor", "rooms"]),
@@ -78,7 +78,10 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("bench", &["client", "cli", "cluster", "admin"]),
     (
         "cli",
-        &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "monitor", "admin"],
+        &[
+            "client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "monitor",
+            "admin", "archive",
+        ],
     ),
 ];
 

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod acls;
+mod archive;
 mod backups;
 mod budget;
 mod configs;

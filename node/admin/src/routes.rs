@@ -13,10 +13,10 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::connections;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
+use super::{archive, connections};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -95,6 +95,7 @@ fn viewing() -> Group {
         .routes(routes!(monitor::health))
         .routes(routes!(monitor::findings))
         .routes(routes!(monitor::history))
+        .routes(routes!(archive::status))
         .routes(routes!(monitor::list_consumers))
         .routes(routes!(describe::cluster))
         .routes(routes!(describe::nodes))
@@ -149,6 +150,7 @@ fn sending_messages() -> Group {
 
 fn operating() -> Group {
     Group::new()
+        .routes(routes!(archive::now))
         .routes(routes!(configs::change))
         .routes(routes!(configs::change_features))
         .routes(routes!(groups::delete_group))
@@ -193,7 +195,11 @@ fn operating() -> Group {
 }
 
 fn beginning_copies() -> Group {
-    Group::new().routes(routes!(backups::pause)).routes(routes!(restores::begin))
+    Group::new()
+        .routes(routes!(backups::pause))
+        .routes(routes!(restores::begin))
+        .routes(routes!(archive::on))
+        .routes(routes!(archive::off))
 }
 
 fn backing_up() -> Group {

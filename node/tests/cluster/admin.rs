@@ -247,6 +247,7 @@ async fn every_answer_is_what_the_document_says() {
                 "delete" if path.ends_with("{topic}") => send(admin, "DELETE", "/v1/topics/none", "{}").await,
                 "delete" if path.ends_with("{group}") => send(admin, "DELETE", &filled, "{\"dry_run\":true}").await,
                 "delete" => send(admin, "DELETE", &filled, "{}").await,
+                "put" => send(admin, "PUT", &filled, "{}").await,
                 // A single node cannot hand anything over, so some requests are refused. Refusals must match the schema
                 // too.
                 _ if path.ends_with("/seek") => change(admin, &filled, "{\"to\":\"start\"}").await,
@@ -270,7 +271,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 120, "a page more or less: say so here");
+    assert_eq!(seen, 124, "a page more or less: say so here");
     node.stop().await;
 }
 
