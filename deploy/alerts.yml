@@ -330,6 +330,28 @@ groups:
         annotations:
           summary: "The cluster is closed but not strict, so a grant alone opens the streams of Redis and NATS. Finalize the upgrade, read `flotilla acl missing`, and run `flotilla acl mode closed` again."
           runbook: docs/runbook.md#the-rules-are-lenient
+      # Every node reports the finding, so the alert outlives the archiver's node; the age may be unknown then.
+      - alert: ArchiveStale
+        expr: flotilla:findings{kind="archive_stale"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The archive has had no whole point for three intervals, or no running node has a place for it, so a lost cluster would lose all since the last point. `flotilla archive status` says why."
+          runbook: docs/runbook.md#the-archive-is-stale
+      - alert: ArchiveDamaged
+        expr: flotilla:findings{kind="archive_damaged"} > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "An object of the archive is missing or changed, so some points cannot be restored. `flotilla archive status` names it: find out what changes the place."
+          runbook: docs/runbook.md#the-archive-is-damaged
+      - alert: ArchiveAtRisk
+        expr: flotilla:findings{kind="archive_at_risk"} > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The archive gets its points, but nodes differ in its place or key, or old points cannot be deleted. `flotilla archive status` says which."
+          runbook: docs/runbook.md#the-archive-is-at-risk
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m

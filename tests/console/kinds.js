@@ -1,7 +1,7 @@
 // Redis streams, JetStream streams and buckets in the words of their clients, with the menu and the search.
 const assert = require("node:assert/strict");
 const { fits, run } = require("./browser");
-const { redis, nats, eventually, becomes, range } = require("./clients");
+const { nodes, redis, nats, eventually, becomes, range } = require("./clients");
 
 // Markup that can be a word of a subject and the name of a Redis client, and markup that can name a NATS consumer.
 const MARKUP = `"'><img/class=injected/src=x>&lt;`;
@@ -140,5 +140,15 @@ run({
       await reloading(async () => assert((await page.innerText("main")).split(text).length > least, path));
       assert.equal(await page.locator(".injected").count(), 0);
     }
+  },
+
+  async "the overview shows the archive and its age once it is on"({ page, open, card, sees }) {
+    await open("");
+    assert.equal(await card("Archive").count(), 0);
+    const put = { method: "PUT", headers: { "content-type": "application/json" }, body: '{"every_ms": 10000}' };
+    assert.equal((await fetch(`http://${nodes[0].admin}/v1/archive`, put)).status, 200);
+    await sees("a point every 10s, kept for 7d", card("Archive"));
+    await sees(/^\d+ seconds?$/, card("Archive"));
+    await fits(page, "archive", "last point");
   },
 });

@@ -44,7 +44,8 @@ fn console_pages_show_a_busy_cluster() {
 #[test]
 #[ignore = "test-all: needs chromium and node"]
 fn console_pages_show_each_kind_of_log_in_its_own_words() {
-    passes(KINDS, 1, &[]);
+    let place = tempfile::tempdir().expect("a folder");
+    passes(KINDS, 1, &[&format!("archive.to={}", place.path().display())]);
 }
 
 /// Slow copying keeps a move open while it is steered.

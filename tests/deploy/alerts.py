@@ -105,11 +105,15 @@ def let_messages_die() -> None:
 def live() -> None:
     isolate()
     founding = ["--seeds=127.0.0.1:9740,127.0.0.1:9741,127.0.0.1:9742", "--bootstrap-expect=3"]
-    first, second, third = nodes = [Node(number, f"--node-id={number}", *founding) for number in (1, 2, 3)]
+    (WORK / "archive").mkdir()
+    first, second = (Node(number, f"--node-id={number}", *founding) for number in (1, 2))
+    third = Node(3, "--node-id=3", *founding, f"--set=archive.to={WORK / 'archive'}")  # The only archiver.
+    nodes = [first, second, third]
     bystander = Node(4)  # A second cluster, in which nothing ever fires.
     for node in (*nodes, bystander):
         until(lambda: get(f"http://{node.admin}/readyz"), f"{node.admin} is ready")
     first.flotilla("topic", "create", "triple", "--partitions", "3", "--replication", "3")
+    first.flotilla("archive", "on", "--every", "10s")
     cluster = json.loads(get(f"http://{first.admin}/v1/cluster"))["cluster_id"]
     start_prometheus([*nodes, bystander])
 
@@ -121,12 +125,13 @@ def live() -> None:
             print(f"{state}: {sorted(firing(), key=str)}", flush=True)
 
     third.kill()
-    expect("a dead node", "NodeDown", "UnderReplicated")
+    expect("a dead node", "NodeDown", "UnderReplicated", "ArchiveStale")
     second.kill()
-    expect("a dead majority", "NodeDown", "NoMajority", "NoController", "OfflinePartition", maybe=("UnderReplicated",))
+    expect("a dead majority", "NodeDown", "NoMajority", "NoController", "OfflinePartition", "ArchiveStale", maybe=("UnderReplicated",))
     second.start()
     third.start()
     expect("a cluster that is back")
+    first.flotilla("archive", "off")
 
     third.resize_disk("250m")
     expect("a full disk", "DiskLow", "DiskFull")

@@ -630,6 +630,52 @@ tests:
         eval_time: 60m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: the only archiver dies, and takes the age with it
+    interval: 1m
+    input_series:
+      - *a2
+      - *b1
+      - { series: 'flotilla_node_info{job="pods", instance="a1", cluster_id="a", node_id="1"}', values: 1 1 stale }
+      - { series: 'flotilla_archive_age_seconds{job="pods", instance="a1"}', values: 9 9 stale }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="archive_stale"}', values: 0 0 stale }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="archive_stale"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="archive_stale"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ArchiveStale", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ArchiveStale", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a node that is cut off hears no archiver
+    interval: 1m
+    input_series:
+      - *a1
+      - *a2
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="archive_stale"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="archive_stale"}', values: 1x11 }
+      - { series: 'flotilla_findings{job="pods", instance="a2", kind="no_majority"}', values: 1x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ArchiveStale", alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+
+  - name: an archive is damaged, and its nodes differ in their keys
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="archive_damaged"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="archive_damaged"}', values: 0x11 }
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="archive_at_risk"}', values: 2x31 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="archive_at_risk"}', values: 0x31 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ArchiveDamaged", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ArchiveDamaged", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="ArchiveAtRisk", alertstate="firing"}', eval_time: 29m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ArchiveAtRisk", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: actors fail again and again
     interval: 1m
     input_series:

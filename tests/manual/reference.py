@@ -20,6 +20,7 @@ MARK = "<!-- The rest is written by `REWRITE=1 make test T=the_manual_has`. -->\
 COMMON_OPTIONS = re.compile(r"(-\w, )?--(help|version|output|bootstrap|vhost)( |$)|--admin <ADMIN>")
 # `/metrics` lacks a metric with labels until its first event. These are the types and labels of the rare ones.
 RARE_METRICS = {
+    "archive_age_seconds": ("gauge", []),
     "connections_failed": ("counter", ["listener"]),
     "connections_refused": ("counter", ["listener"]),
     "long_transaction_seconds": ("gauge", ["transactional_id", "topic"]),

@@ -12,7 +12,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::gathered::GatheredJson;
 use super::problem::{InQuery, Problem};
-use super::views::{FindingView, Health};
+use super::views::{ArchiveHealth, FindingView, Health};
 use super::{groups, queues, topics};
 
 /// Whose history to report: that of one topic, group or queue, or else that of the cluster.
@@ -68,8 +68,10 @@ pub struct HistoryReport {
 /// Whether the cluster is healthy, with what to do if not
 #[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes and partitions", body = Health)))]
 pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
-    let findings: Vec<FindingView> = rooms.monitor.health().await.iter().map(FindingView::from).collect();
-    Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings })
+    let (findings, archive) = tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()));
+    let findings: Vec<FindingView> = findings.iter().map(FindingView::from).collect();
+    let archive = archive.enabled.then_some(ArchiveHealth { age_seconds: archive.age_ms.map(|ms| ms / 1_000) });
+    Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings, archive })
 }
 
 /// What needs attention in the cluster now

@@ -55,6 +55,16 @@ pub struct Health {
     pub healthy: bool,
     /// The gravest first.
     pub findings: Vec<FindingView>,
+    /// Absent while the archive is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveHealth>,
+}
+
+/// How old the archive is.
+#[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
+pub struct ArchiveHealth {
+    /// The time since the archive was last whole and equal to the cluster; null if no node knows it.
+    pub age_seconds: Option<u64>,
 }
 
 /// A finding in words.

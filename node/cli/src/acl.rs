@@ -221,7 +221,7 @@ pub async fn warn_if_lenient(address: &str) {
     let Ok(response) = get(address, "/v1/security").await else { return };
     let is_lenient = |report: SecurityReport| report.authorization == Authorization::Closed && !report.strict;
     if response.json::<SecurityReport>().is_ok_and(is_lenient) {
-        warn(format!("{}. {}", Finding::LenientRules.what(), Finding::LenientRules.advice()));
+        warn(Finding::LenientRules);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use node_core::config::units::{SECONDS, SeekTo, Whence, duration_in_words, since_1970};
+use node_core::config::units::{SECONDS, SeekTo, Whence, rounded_duration, since_1970};
 use node_core::seams::{Clock, SystemClock};
 
 use super::output::{counted, time};
@@ -54,10 +54,8 @@ pub fn understood(position: Whence) -> String {
         Whence::Last(count) => format!("the last {} of each partition", counted(count.into(), "record")),
         Whence::At(SeekTo::TimeMs(ms)) => {
             let now_ms = SystemClock::new().wall_ms();
-            let seconds = now_ms.abs_diff(ms) / 1_000;
-            let rounded = if seconds < 3_600 { seconds } else { seconds / 60 * 60 };
             let side = if ms > now_ms { "in the future" } else { "ago" };
-            format!("{} (UTC; {} {side})", time(ms), duration_in_words(Duration::from_secs(rounded)))
+            format!("{} (UTC; {} {side})", time(ms), rounded_duration(Duration::from_millis(now_ms.abs_diff(ms))))
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Every metric of one node, typed, in one registry per node object.
 //! Owns names, units and label bounds: a topic label takes at most `TOPICS_LABELLED_MAX` values, then `other`.
 //! Never global, never read for a decision.
+mod archive;
 mod channels;
 mod compaction;
 mod consumers;

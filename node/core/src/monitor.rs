@@ -1,6 +1,7 @@
 //! What operators watch: consumers, the history of rates and backlogs, and findings about what is wrong now.
 //! Works from any node and only reads: it never moves a cursor and never wakes a partition.
 
+mod archive;
 mod bounds;
 mod consumer;
 mod consumers;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use model::NodeId;
 use parking_lot::Mutex;
 
+use crate::archive::Archiver;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::groups::Groups;
@@ -26,9 +28,10 @@ use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
 pub use crate::peer::tools::{ChartTarget, Point, Span};
+pub use archive::{archive_findings, archive_lines};
 pub use consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
 pub use consumers::ConsumerList;
-pub use finding::{Backlog, Finding, FindingKind, Severity};
+pub use finding::{Backlog, Finding, FindingKind, Severity, archive_age};
 pub use jetstream::{CountedConsumer, JetStreamReport, StreamStatus};
 pub use lag::{Lag, lags_by_member};
 pub use survey::Survey;
@@ -40,6 +43,7 @@ pub struct Monitor {
     cluster: Cluster,
     groups: Groups,
     queues: Queues,
+    archiver: Archiver,
     history: Arc<Mutex<history::History>>,
     last_jetstream: Arc<jetstream::LastReport>,
 }
@@ -53,8 +57,8 @@ impl Deref for Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(cluster: Cluster, groups: Groups, queues: Queues) -> Self {
-        Self { cluster, groups, queues, history: Arc::default(), last_jetstream: Arc::default() }
+    pub(crate) fn new(cluster: Cluster, groups: Groups, queues: Queues, archiver: Archiver) -> Self {
+        Self { cluster, groups, queues, archiver, history: Arc::default(), last_jetstream: Arc::default() }
     }
 
     /// Whether `node` runs a build that reports no records, log states or history.

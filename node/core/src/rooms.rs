@@ -39,7 +39,7 @@ impl Rooms {
         let queues = Queues::new(log.clone(), cluster.clone());
         let backups = Backups::new(cluster.clone());
         let archiver = Archiver::new(cluster.clone(), backups.clone(), archive, stores);
-        let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone());
+        let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone(), archiver.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
         Self { access, log, groups, queues, cluster, backups, archiver, monitor, subjects, shares }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
-use node_admin::views::{self, Cluster, Finding, FindingView, Severity};
+use node_admin::views::{self, ArchiveHealth, Cluster, Finding, FindingView, Severity};
+use node_core::monitor::archive_age;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +29,8 @@ struct Health {
     notes: Vec<String>,
     controller: Option<u32>,
     nodes_ready: Vec<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveHealth>,
 }
 
 /// Polls until the cluster is healthy or `patience` runs out, and prints what is missing on standard error.
@@ -54,12 +57,12 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
 async fn check(list: &str) -> anyhow::Result<Health> {
     let address = http::choose(list).await?;
     let cluster: Cluster = get(&address, "/v1/cluster").await?.json()?;
-    let findings = match get(&address, "/v1/health").await? {
-        answer if answer.status == 404 => findings_of_older_build(&cluster),
-        answer => answer.json::<views::Health>()?.findings,
+    let (findings, archive) = match get(&address, "/v1/health").await? {
+        answer if answer.status == 404 => (findings_of_older_build(&cluster), None),
+        answer => answer.json::<views::Health>().map(|health| (health.findings, health.archive))?,
     };
 
-    let mut health = Health { reached: true, controller: cluster.controller, ..Health::default() };
+    let mut health = Health { reached: true, controller: cluster.controller, archive, ..Health::default() };
     for FindingView { severity, what, advice, .. } in &findings {
         let lines = match severity {
             Severity::Problem => &mut health.problems,
@@ -127,6 +130,7 @@ fn show(health: &Health) -> String {
         ("controller", health.controller.map_or_else(missing, |id| format!("node {id}"))),
         ("ready", if health.nodes_ready.is_empty() { missing() } else { list(&health.nodes_ready) }),
     ];
+    rows.extend(health.archive.map(|archive| ("archive", archive_age(archive.age_seconds))));
     rows.extend(health.problems.iter().map(|problem| ("problem", problem.clone())));
     rows.extend(health.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.extend(health.notes.iter().map(|note| ("note", note.clone())));

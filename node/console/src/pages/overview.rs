@@ -1,7 +1,7 @@
 //! The first page: what is wrong and what to do about it, rates, nodes, and the largest backlogs.
 
 use maud::{Markup, html};
-use node_core::monitor::{ChartTarget, ConsumerList};
+use node_core::monitor::{ChartTarget, ConsumerList, archive_lines};
 
 use super::{connect, consumers, findings, nodes};
 use crate::failure::Result;
@@ -15,10 +15,11 @@ use crate::widgets::{button, card, fields, table};
 const LARGEST: usize = 10;
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let (survey, charts, strings) = tokio::join!(
+    let (survey, charts, strings, archive) = tokio::join!(
         request.rooms.monitor.survey(&request.caller),
         history(request, ChartTarget::Cluster, "Backlog"),
         Box::pin(strings(request)),
+        Box::pin(request.rooms.archiver.status()),
     );
     let is_empty = request.rooms.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let body = html! {
@@ -28,6 +29,7 @@ pub async fn page(request: &Request) -> Result<Page> {
         (nodes::table(request, &survey.nodes))
         @if !is_empty { (backlogs(&survey.consumers)) }
         (strings)
+        @if archive.enabled { (card("Archive", fields(&archive_lines(&archive)))) }
     };
     let controls = html! { (button("create-topic", "Create topic")) (button("create-queue", "Create queue")) };
     Ok(Page::live("", "Overview", controls, body))

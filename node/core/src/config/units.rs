@@ -11,10 +11,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use duration::{duration_in_words, parse_duration, show_duration};
+pub use duration::{duration_in_words, parse_duration, rounded_duration, show_duration};
 pub use position::{PastEnd, SeekTo, Whence};
 pub use quantity::{Unit, kafka_setting};
-pub use time::{SECONDS, since_1970};
+pub use time::{SECONDS, parse_time, since_1970};
 
 /// A value as found in a source, before its meaning is known.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,6 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::ListenerLabel;
+use super::archive::ArchiveAge;
 
 /// Label: one node of one cluster.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -39,6 +40,7 @@ pub struct Health {
     pub findings: Family<FindingLabel, Gauge>,
     pub days_left: Family<CertificateLabel, Gauge>,
     pub refused: Family<ListenerLabel, Counter>,
+    pub archive_age: ArchiveAge,
 }
 
 impl Health {
@@ -51,5 +53,6 @@ impl Health {
         registry.register("certificate_days_left", days_left, self.days_left.clone());
         let refused = "Clients and requests refused for lack of TLS, a right login or a permission";
         registry.register("access_refused", refused, self.refused.clone());
+        registry.register_collector(Box::new(self.archive_age.clone()));
     }
 }

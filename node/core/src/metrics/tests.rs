@@ -77,6 +77,15 @@ fn a_slow_consumer_keeps_its_name_among_many() {
     assert!(!page.contains("lag_seconds{kind=\"cursor\",consumer=\"c000\""), "an unknown lag is not zero");
 }
 
+#[test]
+fn an_unknown_age_of_the_archive_is_not_zero_nor_the_last_one() {
+    let metrics = Metrics::new();
+    metrics.health.archive_age.show(Some(1_500));
+    assert!(metrics.encode().contains("\nflotilla_archive_age_seconds 1.5\n"));
+    metrics.health.archive_age.show(None);
+    assert!(!metrics.encode().contains("\nflotilla_archive_age_seconds"));
+}
+
 /// The word at the beginning of `text`.
 fn word(text: &str) -> &str {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default()

@@ -1,6 +1,9 @@
 //! Everything that can need an operator's attention: how grave it is, and the words for it. The command line, `/v1`,
 //! the console and the metrics all show these, and have no words or judgement of their own.
 
+use std::fmt;
+use std::time::Duration;
+
 use model::controller::internal::STRINGS_TOPIC;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,6 +13,7 @@ use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
 use super::transactions::HeldPartition;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
+use crate::config::units::rounded_duration;
 use crate::cursors::{CursorBound, ReachedBound};
 
 /// How grave a finding is, the gravest first.
@@ -54,6 +58,13 @@ pub enum Finding {
     FoundersMissing { nodes: u64 },
     /// This many partitions have a replica that is down or out of sync.
     UnderReplicated { partitions: u64 },
+    /// No archiver answers, or the archive was not whole and equal to the cluster for three intervals. The age is null
+    /// if no node knows it.
+    ArchiveStale { age_seconds: Option<u64>, reason: String, advice: String },
+    /// The archiver has found an object of the archive missing or changed.
+    ArchiveDamaged { reason: String },
+    /// The archive gets its points, but nodes differ in its place or key, or old points cannot be deleted.
+    ArchiveAtRisk { reason: String },
     /// A node keeps standing still, so that failovers wait longer.
     NodeStalls { node: u32 },
     /// The clock of a node is far from the time of the majority. A clock that is behind is ahead by less than 0.
@@ -87,7 +98,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 22] = [
+pub(super) const MEASURED: [FindingKind; 25] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -101,6 +112,9 @@ pub(super) const MEASURED: [FindingKind; 22] = [
     problem("node_unready"),
     problem("founders_missing"),
     warning("under_replicated"),
+    warning("archive_stale"),
+    warning("archive_damaged"),
+    warning("archive_at_risk"),
     warning("node_stalls"),
     warning("clock_wrong"),
     warning("clocks_differ"),
@@ -118,6 +132,14 @@ const fn problem(name: &'static str) -> FindingKind {
 
 const fn warning(name: &'static str) -> FindingKind {
     FindingKind { name, severity: Severity::Warning }
+}
+
+/// `12 seconds old`, or `of unknown age`.
+pub fn archive_age(seconds: Option<u64>) -> String {
+    match seconds {
+        Some(seconds) => format!("{} old", rounded_duration(Duration::from_secs(seconds))),
+        None => "of unknown age".to_owned(),
+    }
 }
 
 impl Finding {
@@ -143,6 +165,9 @@ impl Finding {
             Self::NodeUnready { .. } => problem("node_unready"),
             Self::FoundersMissing { .. } => problem("founders_missing"),
             Self::UnderReplicated { .. } => warning("under_replicated"),
+            Self::ArchiveStale { .. } => warning("archive_stale"),
+            Self::ArchiveDamaged { .. } => warning("archive_damaged"),
+            Self::ArchiveAtRisk { .. } => warning("archive_at_risk"),
             Self::NodeStalls { .. } => warning("node_stalls"),
             Self::ClockWrong { .. } => warning("clock_wrong"),
             Self::ClocksDiffer { .. } => warning("clocks_differ"),
@@ -205,6 +230,11 @@ impl Finding {
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
             Self::FoundersMissing { nodes } => format!("{nodes} of the founding nodes did not register yet"),
             Self::UnderReplicated { partitions: count } => format!("{} a replica missing", partitions(*count)),
+            Self::ArchiveStale { age_seconds, reason, .. } => {
+                format!("the archive is {}: {reason}", archive_age(*age_seconds))
+            }
+            Self::ArchiveDamaged { reason } => format!("the archive is damaged: {reason}"),
+            Self::ArchiveAtRisk { reason } => format!("the archive is at risk: {reason}"),
             Self::NodeStalls { node } => format!("node {node} keeps standing still, so failovers wait longer"),
             Self::ClockWrong { node, ahead_seconds } => {
                 let direction = if *ahead_seconds < 0 { "behind" } else { "ahead" };
@@ -228,14 +258,16 @@ impl Finding {
     /// What to do, in sentences. Empty where [`Self::what`] says it.
     pub fn advice(&self) -> String {
         let advice = match self {
-            Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } => "",
+            Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } | Self::ArchiveAtRisk { .. } => {
+                ""
+            }
             Self::NoMajority { .. } => "Start the missing nodes, or mend the network. Until then most writes fail.",
             Self::NoController => "Nothing can be created or deleted until a majority of the nodes has elected one.",
             Self::Leaderless { .. } => {
                 "Their clients wait, and their lags and lengths are unknown. Start the nodes that \
                  `flotilla topic describe` lists for them."
             }
-            Self::DiskLow { advice, .. } => advice,
+            Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } => advice,
             Self::NodeDown { .. } => "Start it again, or check the network. It catches up by itself.",
             Self::LinkCut { .. } => "Check the network between their peer ports.",
             Self::SharedAddress { .. } => "Give each node an address of its own under `advertise`.",
@@ -244,6 +276,9 @@ impl Finding {
             }
             Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
             Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
+            Self::ArchiveDamaged { .. } => {
+                "A whole copy follows by itself. Find out what changes the place, and run `flotilla archive verify`."
+            }
             Self::NodeStalls { .. } => "Give it processor time, or raise `raft.node_dead_after` on all nodes.",
             Self::ClockWrong { .. } => "Set it by NTP, before a second clock goes wrong.",
             Self::ClocksDiffer { .. } => "Set both by NTP. Until most clocks agree, expiry and delays may be late.",
@@ -266,6 +301,14 @@ impl Finding {
             }
         };
         advice.to_owned()
+    }
+}
+
+/// What is so, and what to do.
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = self.advice();
+        write!(f, "{}{}{advice}", self.what(), if advice.is_empty() { "" } else { ". " })
     }
 }
 

@@ -9,6 +9,7 @@ use model::controller::{Duty, Partition, Retirements};
 use tokio::time::{Instant, sleep};
 
 use super::Monitor;
+use super::archive::archive_findings;
 use super::finding::{Finding, MEASURED, Severity};
 use crate::cluster::NodeReport;
 use crate::metrics::{FindingLabel, NodeLabel};
@@ -26,18 +27,21 @@ impl Monitor {
         self.health_of(&nodes, reported).await
     }
 
-    /// Asks every node for what only that node knows: its bounds, its open transactions and its certificate.
+    /// Asks every node for what only that node knows: its bounds, its open transactions, its certificate, and its
+    /// part in the archive.
     pub(super) async fn reported_findings(&self) -> Vec<Finding> {
-        let (reached, long, reports) = tokio::join!(
+        let (reached, long, reports, archive) = tokio::join!(
             self.queues.cursors().reached_bounds(),
             Box::pin(self.long_transactions()),
-            self.ask_each(Security {})
+            self.ask_each(Security {}),
+            Box::pin(self.archiver.status())
         );
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
         let bounds = reached.into_iter().map(Finding::of_bound);
-        faults.chain(bounds).chain(long.into_iter().map(|held| Finding::LongTransaction { held })).collect()
+        let long = long.into_iter().map(|held| Finding::LongTransaction { held });
+        faults.chain(bounds).chain(long).chain(archive_findings(&archive)).collect()
     }
 
     pub(super) async fn health_of(&self, nodes: &[NodeReport], reported: Vec<Finding>) -> Vec<Finding> {
@@ -60,18 +64,21 @@ impl Monitor {
     }
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
-    /// partitions, and asks nobody but the coordinators of transactions that are open for a minute.
+    /// partitions. It asks only the coordinators of transactions that are open for a minute, and all nodes about the
+    /// archive while that is on.
     pub async fn show_health(&self) {
-        let long = self.show_transactions().await;
+        let (long, archive) = tokio::join!(self.show_transactions(), Box::pin(self.archiver.status()));
 
         let health = &self.metrics().health;
         health.info.clear();
         health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
         health.ready.set(self.cluster.readiness().ready.into());
+        health.archive_age.show(archive.age_ms);
 
         let reached = self.queues.cursors().reached_bounds_here();
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
+        reported.extend(archive_findings(&archive));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
         }

@@ -56,6 +56,12 @@ pub fn show_duration(duration: Duration) -> String {
     unit.map_or_else(|| "0ms".to_owned(), |(symbol, _, size)| format!("{}{symbol}", millis / size))
 }
 
+/// A duration for people, to the second, or from an hour on to the minute.
+pub fn rounded_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    duration_in_words(Duration::from_secs(if seconds < 3_600 { seconds } else { seconds / 60 * 60 }))
+}
+
 /// A duration for people: `1 hour 30 minutes`.
 pub fn duration_in_words(duration: Duration) -> String {
     let mut rest = duration.as_millis();
