@@ -1,5 +1,6 @@
 //! End-to-end tests of the command line: `flotilla dev --plain`, the topic commands, configuration errors.
 
+mod archive;
 mod bench;
 mod config;
 mod context;

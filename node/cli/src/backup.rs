@@ -25,7 +25,7 @@ use session::{RETRY, Session};
 use survey::Survey;
 
 /// The exit code of a backup that lacks something.
-const PARTIAL: u8 = 3;
+pub const PARTIAL: u8 = 3;
 /// How often to try pausing the nodes, since a pause fails during an election.
 const PAUSES_MAX: u32 = 15;
 /// How often to begin the copy, since the moment of a backup is lost with the last replica that shows it.

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod archive;
 mod backup;
 pub mod bench;
 pub mod check;
@@ -115,6 +116,8 @@ enum Command {
     Tls(Noun<security::TlsVerb>),
     /// Whether clients must log in: status, require
     Login(Noun<security::LoginVerb>),
+    /// A continuous backup in a folder or a bucket: on, off, status, now, ls, verify, fetch
+    Archive(Noun<archive::Verb>),
     /// Back up a running cluster into a folder
     #[command(after_help = "Examples:
   flotilla backup backups/monday
@@ -191,7 +194,7 @@ pub fn main(doors: Doors) -> ExitCode {
             | Command::Context(_)
             | Command::Restore(restore::Options { topic: None, .. })
             | Command::Manual { .. }
-    );
+    ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster());
     let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
     match chosen.and_then(|()| run(cli.command, doors)) {
         Ok(code) => code,
@@ -216,7 +219,11 @@ fn definition() -> clap::Command {
 
 fn parse(words: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
     let matches = grammar::parse(definition(), words)?;
-    Ok((Cli::from_arg_matches(&matches)?, matches))
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    if let (Command::Archive(archive), Some((_, noun))) = (&mut cli.command, matches.subcommand()) {
+        archive.verb.forget_cluster_ca(noun);
+    }
+    Ok((cli, matches))
 }
 
 /// Sets the login of the process. A benchmark that starts its own cluster has none.
@@ -262,6 +269,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::User(noun) => noun.run(user::run),
         Command::Tls(noun) => noun.run(security::tls),
         Command::Login(noun) => noun.run(security::login),
+        Command::Archive(noun) => noun.run(archive::run),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),

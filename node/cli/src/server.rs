@@ -106,7 +106,7 @@ impl Options {
 }
 
 /// The variables of the environment that are Unicode. Those of other programs need not be.
-fn variables() -> anyhow::Result<Vec<(String, String)>> {
+pub(crate) fn variables() -> anyhow::Result<Vec<(String, String)>> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();

@@ -107,6 +107,11 @@ pub async fn post(address: &str, path: &str, body: &Value) -> anyhow::Result<Res
     send(&choose(address).await?, Method::POST, path, Some(body)).await
 }
 
+/// Puts `body` as JSON at `path`.
+pub async fn put(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::PUT, path, Some(body)).await
+}
+
 /// Sends DELETE to `path`, with options in `body`.
 pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
     send(&choose(address).await?, Method::DELETE, path, Some(body)).await

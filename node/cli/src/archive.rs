@@ -1,0 +1,175 @@
+//! `flotilla archive ...`: `on`, `off`, `status` and `now` ask a cluster; `ls`, `verify` and `fetch` read a place.
+
+mod ls;
+mod place;
+mod point;
+mod times;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Subcommand};
+use node_core::archive::{ArchiveStatus, RoundState, RoundTicket};
+use node_core::config::units::parse_duration;
+use node_core::monitor::{archive_findings, archive_lines};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::backup::PARTIAL;
+use super::output::{self, Format};
+use super::{Response, http, terminal};
+use place::Place;
+
+const ROUTE: &str = "/v1/archive";
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Begin to archive to the nodes' archive.to, or change the schedule
+    #[command(after_help = "Examples:\n  flotilla archive on\n  flotilla archive on --every 30s --keep 30d")]
+    On {
+        /// Interval between two points, 10s or more [default: as it is, or 1m]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        every: Option<Duration>,
+        /// How far back the points reach; older ones are deleted [default: as it is, or 7d]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        keep: Option<Duration>,
+    },
+    /// Show the schedule, the archiver, the age of the archive, and what is wrong
+    #[command(after_help = "Examples:\n  flotilla archive status")]
+    Status,
+    /// List the generations of a place, and its newest points; needs no cluster
+    #[command(after_help = "Examples:
+  flotilla archive ls /srv/archive
+  flotilla archive ls s3://bucket/prod --config node.toml --at 2h")]
+    Ls {
+        #[command(flatten)]
+        place: Place,
+        /// List the points around this time, such as 2h or 2026-01-31T12:00:00Z
+        #[arg(long, value_name = "TIME", value_parser = times::moment)]
+        at: Option<i64>,
+        /// List every point, as JSON always does
+        #[arg(long)]
+        all: bool,
+    },
+    /// Make a backup of one point, for `flotilla restore`; needs no cluster
+    #[command(after_help = "Examples:
+  flotilla archive fetch /srv/archive monday --key-file archive.key
+  flotilla archive fetch /srv/archive lost --at 2h --topic orders")]
+    Fetch {
+        #[command(flatten)]
+        place: Place,
+        /// A new or empty folder
+        folder: PathBuf,
+        #[command(flatten)]
+        choice: point::Choice,
+        /// Fetch only what `flotilla restore --topic NAME` needs
+        #[arg(long, value_name = "NAME")]
+        topic: Option<String>,
+    },
+    /// Read one point and all that it builds on, and check them; needs no cluster
+    #[command(after_help = "Examples:
+  flotilla archive verify /srv/archive --key-file archive.key
+  flotilla archive verify s3://bucket/prod --config node.toml --at 2h")]
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        choice: point::Choice,
+    },
+    /// Wait until the archive has all that is acknowledged; exits with 3 if the point is partial
+    #[command(after_help = "Examples:\n  flotilla archive now")]
+    Now,
+    /// Stop archiving; what is stored stays, and is not pruned
+    #[command(after_help = "Examples:\n  flotilla archive off")]
+    Off,
+}
+
+impl Verb {
+    pub fn asks_cluster(&self) -> bool {
+        matches!(self, Self::On { .. } | Self::Off | Self::Status | Self::Now)
+    }
+
+    /// clap hands the noun's `FLOTILLA_CA` to a verb's own `--ca`, but the cluster's CA does not vouch for a store.
+    pub fn forget_cluster_ca(&mut self, noun: &ArgMatches) {
+        if let Self::Ls { place, .. } | Self::Fetch { place, .. } | Self::Verify { place, .. } = self
+            && noun.value_source("ca") == Some(ValueSource::EnvVariable)
+        {
+            place.ca = None;
+        }
+    }
+}
+
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    let status: ArchiveStatus = match verb {
+        Verb::Ls { place, at, all } => return ls::run(&place, at, all, format).await,
+        Verb::Verify { place, choice } => return point::verify(&place, &choice, format).await,
+        Verb::Fetch { place, folder, choice, topic } => {
+            return point::fetch(&place, &choice, &folder, topic.as_deref(), format).await;
+        }
+        Verb::Now => return now(address, format).await,
+        Verb::Status => known(http::get(address, ROUTE).await?)?.json()?,
+        Verb::Off => known(http::delete(address, ROUTE, &json!({})).await?)?.json()?,
+        Verb::On { every, keep } => {
+            let [every_ms, keep_ms] = [every, keep].map(|given| given.map(|given| given.as_millis() as u64));
+            let schedule = json!({ "every_ms": every_ms, "keep_ms": keep_ms });
+            let status = known(http::put(address, ROUTE, &schedule).await?)?.json()?;
+            output::note("`flotilla archive now` waits for a point. If there is a key, keep a copy of it elsewhere");
+            status
+        }
+    };
+    show(format, &status)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A node of an older build would list all its routes.
+fn known(response: Response) -> anyhow::Result<Response> {
+    ensure!(response.status != 404, "this node's version has no archive: upgrade it, or use `flotilla backup`");
+    Ok(response)
+}
+
+fn show(format: Format, status: &ArchiveStatus) -> anyhow::Result<()> {
+    output::print(format, status, |status| {
+        let mut lines = archive_lines(status);
+        lines.extend(archive_findings(status).iter().map(|finding| ("warning", finding.to_string())));
+        terminal::wrap(&output::pairs(&lines), terminal::width())
+    })
+}
+
+async fn now(address: &str, format: Format) -> anyhow::Result<ExitCode> {
+    let status = await_round(address).await?;
+    if let Some(error) = &status.error {
+        bail!("no point was stored: {error}\nthe archiver keeps trying; `flotilla archive status` shows how it fares");
+    }
+
+    show(format, &status)?;
+    if status.last_point.is_some_and(|point| point.is_partial) {
+        output::warn("the point is partial: mend what `flotilla cluster health` names, and run this again");
+        return Ok(ExitCode::from(PARTIAL));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks for a round, again if the archiver changes meanwhile, and returns the status after that round.
+async fn await_round(address: &str) -> anyhow::Result<ArchiveStatus> {
+    let ask = async || known(http::post(address, &format!("{ROUTE}/points"), &json!({})).await?)?.json::<RoundTicket>();
+    let mut ticket = ask().await?;
+    let bar = terminal::spinner("archiving")?;
+    loop {
+        sleep(POLL).await;
+        let asked = async { http::get(address, ROUTE).await?.json::<ArchiveStatus>() };
+        let status = asked.await.context("the point may still come; run this again, with all nodes in --admin")?;
+        match status.state_of(ticket) {
+            RoundState::Ended => return Ok(status),
+            RoundState::Lost => ticket = ask().await?,
+            RoundState::Pending => {
+                if let Some(copy) = status.copying {
+                    terminal::show_bytes(&bar, copy.bytes, copy.total_bytes);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! `flotilla archive ls`: a row for each generation, and a screen of points, however many there are. Reads no object.
+
+use std::ops::Range;
+use std::process::ExitCode;
+
+use node_core::archive::{Generation, Listing, PointName};
+use serde_json::{Value, json};
+
+use super::place::Place;
+use super::times::{age, exact_time};
+use crate::output::{self, Format};
+use crate::terminal;
+
+const POINTS_SHOWN: usize = 10;
+
+pub async fn run(place: &Place, at_ms: Option<i64>, shows_all: bool, format: Format) -> anyhow::Result<ExitCode> {
+    let (_, listing) = place.open().await?;
+    let chosen = match listing.choose(at_ms, false) {
+        Ok(whole) => whole,
+        Err(_) => listing.choose(at_ms, true)?,
+    };
+
+    let points: Vec<&PointName> = listing.points().collect();
+    let middle = points.iter().position(|point| *point == chosen).filter(|_| at_ms.is_some());
+    let shown = if shows_all { &points[..] } else { &points[window(points.len(), middle)] };
+    output::print(format, &report(&listing, chosen), |_| {
+        let cluster = output::pairs(&[("cluster", listing.cluster_id.clone())]);
+        format!("{cluster}\n{}\n{}", generations_table(&listing), points_table(shown, chosen))
+    })?;
+
+    if format == Format::Table && shown.len() < points.len() {
+        let (shown, all) = (shown.len(), points.len());
+        output::note(format!("{shown} of {all} points: --at TIME lists those around a time, --all every one"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The points around `middle`, or else the last ones.
+fn window(count: usize, middle: Option<usize>) -> Range<usize> {
+    let end = middle.map_or(count, |middle| (middle + POINTS_SHOWN / 2).max(POINTS_SHOWN).min(count));
+    end.saturating_sub(POINTS_SHOWN)..end
+}
+
+fn generations_table(listing: &Listing) -> String {
+    let time = |point: Option<&PointName>| point.map_or_else(|| "-".to_owned(), exact_time);
+    let row = |generation: &Generation| {
+        [
+            generation.name.number.to_string(),
+            time(generation.points.first()),
+            time(generation.points.last()),
+            generation.points.len().to_string(),
+            generation.points.iter().filter(|point| point.is_partial).count().to_string(),
+            output::bytes(generation.bytes()),
+        ]
+    };
+    let rows: Vec<_> = listing.generations.iter().map(row).collect();
+    terminal::table(["GENERATION", "FROM", "TO", "POINTS", "PARTIAL", "SIZE"], &rows, &["PARTIAL", "SIZE"])
+}
+
+fn points_table(points: &[&PointName], chosen: &PointName) -> String {
+    let row = |point: &&PointName| {
+        let note = match (point.is_partial, *point == chosen) {
+            (false, false) => "",
+            (false, true) => "fetch takes this",
+            (true, false) => "partial",
+            (true, true) => "fetch --partial takes this",
+        };
+        [exact_time(point), age(point), point.generation.number.to_string(), note.to_owned()]
+    };
+    let rows: Vec<_> = points.iter().map(row).collect();
+    terminal::table(["POINT", "AGE", "GENERATION", "NOTE"], &rows, &["GENERATION"])
+}
+
+fn report(listing: &Listing, chosen: &PointName) -> Value {
+    let point = |point: &PointName| {
+        let (name, time) = (point.to_string(), exact_time(point));
+        json!({ "name": name, "time": time, "time_ms": point.time_ms, "partial": point.is_partial })
+    };
+    let generation = |generation: &Generation| {
+        let points: Vec<Value> = generation.points.iter().map(point).collect();
+        json!({ "name": generation.name.to_string(), "bytes": generation.bytes(), "points": points })
+    };
+    let generations: Vec<Value> = listing.generations.iter().map(generation).collect();
+    json!({ "cluster_id": listing.cluster_id, "generations": generations, "chosen": chosen.to_string() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_screen_of_points_always_holds_the_chosen_one() {
+        assert_eq!(window(10_000, None), 9_990..10_000);
+        assert_eq!(window(10_000, Some(500)), 495..505);
+        for count in 1..25 {
+            for middle in 0..count {
+                let shown = window(count, Some(middle));
+                assert!(shown.contains(&middle) && shown.len() == count.min(POINTS_SHOWN), "{middle} of {count}");
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The place that `ls`, `verify` and `fetch` read, from their flags and a node's configuration.
+//! Invariant: no error repeats the place or the endpoint before they are known to hold no password.
+
+use std::path::PathBuf;
+
+use anyhow::{anyhow, bail};
+use clap::Args;
+use node_core::archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing};
+use node_core::config::load::{Sources, load};
+use node_core::config::{ArchiveConfig, ArchivePlace};
+
+use crate::{check, server, terminal};
+
+/// The settings that a store's errors name, each with what stands for it here.
+const FLAGS: [(&str, &str); 6] = [
+    ("archive.to", "the place"),
+    ("archive.endpoint", "--endpoint"),
+    ("archive.region", "--region"),
+    ("archive.credentials_file", "--credentials-file"),
+    ("archive.role", "--role"),
+    ("archive.ca", "--ca"),
+];
+
+#[derive(Debug, Args)]
+pub struct Place {
+    // Text, since clap repeats a value that it refuses.
+    /// The archive's folder, or s3://bucket/prefix
+    place: String,
+    /// Take the options below from the archive.* of this node's configuration
+    #[arg(long, short = 'c', value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// File with the key that encrypts the archive
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// URL of the S3 server [default: AWS]
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Region of the bucket
+    #[arg(long)]
+    region: Option<String>,
+    /// File with the access key for S3, in the form of ~/.aws/credentials
+    #[arg(long, value_name = "FILE", conflicts_with = "role")]
+    credentials_file: Option<PathBuf>,
+    /// Take the credentials for S3 from the cloud role of this machine
+    #[arg(long)]
+    role: bool,
+    /// Trust the CA in this PEM file for the S3 server
+    #[arg(long, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
+    /// Id of the cluster, if the place holds the archives of several
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+}
+
+impl Place {
+    pub async fn open(&self) -> anyhow::Result<(Archive, Listing)> {
+        let config = self.settings()?;
+        let store = node_s3::open(&config).map_err(in_flags)?;
+        let key = config.key_file.as_deref().map(ArchiveKey::read).transpose()?;
+        let archive = Archive::new(store, key);
+
+        let _listing = terminal::spinner("listing")?;
+        match archive.find(self.cluster.as_deref()).await {
+            Ok(listing) => Ok((archive, listing)),
+            Err(FormatError::Choice(empty @ ChoiceError::Empty)) => {
+                bail!("{empty}: give the nodes' archive.to, and no folder above or below it; mount it if it is a disk")
+            }
+            Err(error) => Err(in_flags(error)),
+        }
+    }
+
+    /// The flags, and the file's values where none is given.
+    fn settings(&self) -> anyhow::Result<ArchiveConfig> {
+        let place: ArchivePlace = self.place.parse().map_err(in_flags)?;
+        let mut file = ArchiveConfig::default();
+        if let Some(path) = &self.config {
+            let sources =
+                Sources { file: Some(check::read(path)?), variables: server::variables()?, ..Sources::default() };
+            file = load(&sources)?.settings.archive;
+        }
+        // The folder may be a copy of the file's bucket.
+        if matches!(place, ArchivePlace::Folder(_)) {
+            file.endpoint = None;
+        }
+        if self.role || self.credentials_file.is_some() {
+            file.role = self.role;
+            file.credentials_file.clone_from(&self.credentials_file);
+        }
+
+        Ok(ArchiveConfig {
+            to: Some(place),
+            endpoint: self.endpoint.clone().or(file.endpoint),
+            region: self.region.clone().or(file.region),
+            credentials_file: file.credentials_file,
+            role: file.role,
+            ca: self.ca.clone().or(file.ca),
+            key_file: self.key_file.clone().or(file.key_file),
+            ..ArchiveConfig::default()
+        })
+    }
+}
+
+/// Rewords an error that names a node's settings for someone who may have no node left.
+pub fn in_flags(error: impl std::fmt::Display) -> anyhow::Error {
+    let reworded = |word: &str| {
+        let named = FLAGS.iter().find(|(key, _)| *key == word.trim_end_matches([' ', ',', ';', ':']));
+        named.map_or_else(|| word.to_owned(), |(key, flag)| word.replace(key, flag))
+    };
+    anyhow!(error.to_string().split_inclusive(' ').map(reworded).collect::<String>())
+}

@@ -1,0 +1,103 @@
+//! `flotilla archive verify` and `fetch`: each reads one point, and says which moment that shows.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Args;
+use indicatif::ProgressBar;
+use node_core::archive::{Listing, PointName, Progress, Step};
+use node_core::backup::Manifest;
+use node_core::seams::files::Files;
+use serde_json::json;
+
+use super::place::{Place, in_flags};
+use super::times::{age, exact_time, moment};
+use crate::backup::PARTIAL;
+use crate::output::{self, Format};
+use crate::terminal;
+
+#[derive(Debug, Args)]
+pub struct Choice {
+    /// Take the newest point at or before this time, such as 2h or 2026-01-31T12:00:00Z [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    at: Option<i64>,
+    /// Also take a point that lacks something, name that, and exit with 3
+    #[arg(long)]
+    partial: bool,
+}
+
+impl Choice {
+    fn among<'a>(&self, listing: &'a Listing) -> anyhow::Result<&'a PointName> {
+        let point = listing.choose(self.at, self.partial)?;
+        if let Ok(newer) = listing.choose(self.at, true)
+            && newer != point
+        {
+            output::warn(format!("the point of {} is newer, but partial: --partial takes it", exact_time(newer)));
+        }
+        Ok(point)
+    }
+}
+
+pub async fn verify(place: &Place, choice: &Choice, format: Format) -> anyhow::Result<ExitCode> {
+    let (archive, listing) = place.open().await?;
+    let point = choice.among(&listing)?;
+
+    let bar = terminal::spinner("verifying")?;
+    let verified = Box::pin(archive.verify(&listing, point, &|progress| show(&bar, progress))).await;
+    drop(bar);
+
+    let state = if point.is_partial { "intact but partial" } else { "intact" };
+    report(format, vec![("point", state.to_owned())], point, &verified.map_err(in_flags)?)
+}
+
+pub async fn fetch(
+    place: &Place,
+    choice: &Choice,
+    folder: &Path,
+    topic: Option<&str>,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
+    let (archive, listing) = place.open().await?;
+    let point = choice.among(&listing)?;
+
+    Files::raise();
+    let bar = terminal::spinner("fetching")?;
+    let fetched = Box::pin(archive.fetch(&listing, point, folder, topic, &|progress| show(&bar, progress))).await;
+    drop(bar);
+
+    let folder = folder.display();
+    let code = report(format, vec![("backup", folder.to_string())], point, &fetched.map_err(in_flags)?)?;
+    output::note(match topic {
+        Some(topic) => format!("`flotilla restore {folder} --topic {topic}` brings it into the running cluster"),
+        None => format!("`flotilla restore {folder} restored` makes the data folders of a new cluster from it"),
+    });
+    Ok(code)
+}
+
+fn show(bar: &ProgressBar, progress: Progress) {
+    let Progress { step, done, total } = progress;
+    if step == Step::Frames {
+        bar.set_message("reading");
+        terminal::show_bytes(bar, done, total);
+    } else {
+        bar.set_message(format!("reading point {done} of {total}"));
+    }
+}
+
+fn report(
+    format: Format,
+    mut lines: Vec<(&str, String)>,
+    point: &PointName,
+    manifest: &Manifest,
+) -> anyhow::Result<ExitCode> {
+    let time = exact_time(point);
+    lines.push(("of cluster", manifest.cluster_id.clone()));
+    lines.push(("as it was at", format!("{time}, {}", age(point))));
+    lines.push(("size", output::bytes(manifest.bytes())));
+    lines.extend(manifest.left_out.values().map(|part| ("left out", part.to_string())));
+
+    let report = json!({ "cluster_id": manifest.cluster_id, "point": point.to_string(), "time": time,
+        "bytes": manifest.bytes(), "left_out": manifest.left_out });
+    output::print(format, &report, |_| output::pairs(&lines))?;
+    Ok(if point.is_partial { ExitCode::from(PARTIAL) } else { ExitCode::SUCCESS })
+}

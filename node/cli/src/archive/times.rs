@@ -1,0 +1,25 @@
+//! The times of points, as `--at` reads them and as the commands print them.
+
+use std::time::Duration;
+
+use node_core::archive::PointName;
+use node_core::config::units::{parse_time, rounded_duration};
+use node_core::seams::{Clock, SystemClock};
+
+/// Reads `--at` as milliseconds since 1970.
+pub fn moment(text: &str) -> Result<i64, String> {
+    let expected = "a time ago such as 2h, or a time such as 2026-01-31T12:00:00Z is expected";
+    parse_time(text.trim(), SystemClock::new().wall_ms(), expected)
+}
+
+/// With its milliseconds, so that `--at` finds this point by it.
+pub fn exact_time(point: &PointName) -> String {
+    format!("{:.3}", point.time())
+}
+
+pub fn age(point: &PointName) -> String {
+    match u64::try_from(SystemClock::new().wall_ms() - point.time_ms) {
+        Ok(ms) => format!("{} ago", rounded_duration(Duration::from_millis(ms))),
+        Err(_) => "ahead of this machine's clock".to_owned(),
+    }
+}
