@@ -54,7 +54,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("backup", &["peer", "base", "access", "cluster"]),
     ("archive", &["peer", "base", "access", "cluster", "backup"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
-    ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues"]),
+    ("monitor", &["peer", "base", "access", "cluster", "groups", "cursors", "queues", "archive"]),
     (
         "rooms",
         &[
@@ -71,7 +71,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "admin",
         &[
             "backup", "base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "subjects",
-            "monitor", "rooms",
+            "monitor", "rooms", "archive",
         ],
     ),
     ("console", &["base", "access", "log", "cluster", "groups", "cursors", "queues", "shares", "monitor", "rooms"]),
@@ -80,7 +80,10 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("bench", &["client", "cli", "cluster", "admin"]),
     (
         "cli",
-        &["client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "monitor", "admin"],
+        &[
+            "client", "bench", "backup", "base", "access", "cluster", "groups", "cursors", "queues", "monitor",
+            "admin", "archive",
+        ],
     ),
 ];
 

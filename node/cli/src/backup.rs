@@ -19,7 +19,7 @@ use super::{Admin, Output, output, terminal};
 use survey::AdminPorts;
 
 /// The exit code of a backup that lacks something.
-const PARTIAL: u8 = 3;
+pub const PARTIAL: u8 = 3;
 const PARTIAL_HINT: &str = "--partial backs up all that can be had, and names what it leaves out";
 
 #[derive(Debug, Args)]
