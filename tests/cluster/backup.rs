@@ -148,17 +148,17 @@ fn the_root_of_a_volume_is_taken_as_empty_and_all_that_is_written_is_closed_to_o
     }
 }
 
-fn started(mut servers: Servers) -> Servers {
+pub fn started(mut servers: Servers) -> Servers {
     servers.start_all();
     servers.ready_within(READY_WITHIN);
     servers
 }
 
-fn cluster_id(servers: &Servers) -> String {
+pub fn cluster_id(servers: &Servers) -> String {
     page(servers, "/v1/cluster")["cluster_id"].as_str().unwrap().to_owned()
 }
 
-fn page(servers: &Servers, path: &str) -> Value {
+pub fn page(servers: &Servers, path: &str) -> Value {
     serde_json::from_str(&http::ask(servers.nodes[0].admin(), path).1).unwrap()
 }
 
@@ -170,14 +170,14 @@ fn flotilla(folder: &Path, line: &str) -> Result<String, String> {
 }
 
 /// How a command ended.
-struct Done {
-    code: i32,
-    output: String,
-    errors: String,
+pub struct Done {
+    pub code: i32,
+    pub output: String,
+    pub errors: String,
 }
 
 /// Runs a command in the folder of `servers`, against its first node.
-fn run(servers: &Servers, line: &str, input: &str) -> Done {
+pub fn run(servers: &Servers, line: &str, input: &str) -> Done {
     let node = &servers.nodes[0];
     let mut command = Command::new(binary());
     command.env("FLOTILLA_ADMIN", node.admin().to_string()).env("FLOTILLA_BOOTSTRAP", node.kafka().to_string());
@@ -187,14 +187,14 @@ fn run(servers: &Servers, line: &str, input: &str) -> Done {
 }
 
 /// Like [`run`], for a command that must succeed. Returns its standard output.
-fn ok(servers: &Servers, line: &str, input: &str) -> String {
+pub fn ok(servers: &Servers, line: &str, input: &str) -> String {
     let done = run(servers, line, input);
     assert_eq!(done.code, 0, "{line}: {}", done.errors);
     done.output
 }
 
 /// The records of a topic by partition and offset, without what a new topic changes.
-fn records(servers: &Servers, topic: &str) -> Vec<Value> {
+pub fn records(servers: &Servers, topic: &str) -> Vec<Value> {
     let lines = ok(servers, &format!("topic consume {topic} --exit -o json"), "");
     let mut records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     records.sort_by_key(|record| record["partition"].as_u64());
@@ -204,7 +204,7 @@ fn records(servers: &Servers, topic: &str) -> Vec<Value> {
     records
 }
 
-fn python(program: &str, servers: &Servers) -> Command {
+pub fn python(program: &str, servers: &Servers) -> Command {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.arg("--python").arg(repository().join("tests/clients/python").join(program));
     command.env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_AMQP", servers.amqp());

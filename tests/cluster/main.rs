@@ -1,6 +1,7 @@
 //! Clusters formed from configuration files: three `server` processes in three network namespaces, and a fourth that
 //! joins.
 
+mod archive;
 mod backup;
 mod clock;
 mod compaction;

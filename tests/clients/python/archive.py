@@ -1,8 +1,8 @@
 """Clients at all four doors beside an archive: `archive.py`, with FLOTILLA_BOOTSTRAP, and with FLOTILLA_AMQP, FLOTILLA_REDIS and
 FLOTILLA_NATS of a node that stays alive. Each number goes to one log after the other, so a copy shows whether it is of one moment.
 
-Standard input takes `mark` before each point, and `rest` to stop the load until the next mark. `check MARK BOOTSTRAP AMQP REDIS NATS`
-reads a restore of the point after that mark, counted from 0, and answers with a digest of what it has read.
+Standard input takes `mark` before each point, `rest` to stop the load until the next mark, and `advance` to wait for more rounds.
+`check MARK BOOTSTRAP AMQP REDIS NATS` reads a restore of the point after that mark, counted from 0, and prints a digest of it.
 """
 
 import asyncio
@@ -121,14 +121,16 @@ class Load:
         self.drafter.commit_transaction(PATIENCE_S)
         self.drafter.begin_transaction()
         write(self.drafter, "drafts", "draft", str(len(self.marks)))
+        self.advance()
+        self.marks.append((self.rounds, set(self.accepted)))
 
+    def advance(self):
         goal, accepted = self.rounds + ROUNDS_PER_MARK, len(self.accepted)
         if not self.runner:
             self.is_resting = False
             self.runner = threading.Thread(target=self.run, daemon=True)
             self.runner.start()
         until("the load", lambda: self.rounds >= goal and len(self.accepted) > accepted)
-        self.marks.append((self.rounds, set(self.accepted)))
 
     def rest(self):
         self.is_resting = True
@@ -219,7 +221,7 @@ def check(load, mark, bootstrap, amqp_url, redis_address, nats_address):
     assert not accepted & set(unfinished) and (ends[2] < ends[0] or ends[2] in unfinished), (accepted, unfinished)
     assert [entry for entry in pending if entry != entries[-1][0]] == [entry for entry, _ in entries[1:-1:2]], pending
     if mark == len(load.marks) - 1:
-        assert keyed[0] > 0 and brief[0] > 0, "neither compaction nor retention may be missing from the load"
+        assert keyed[0] > 0 and brief[0] > 0, "compaction or retention has deleted nothing"
 
     # Compaction and retention go on while the load rests.
     records["keyed"], records["brief"] = records["keyed"][-KEYS:], records["brief"][-1:]
@@ -239,6 +241,8 @@ def main():
         match line.split():
             case ["mark"]:
                 answer = load.mark()
+            case ["advance"]:
+                answer = load.advance()
             case ["rest"]:
                 answer = load.rest()
             case ["check", mark, *addresses]:
