@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::PoisonError;
 
 use harness::{Server, Servers, binary, repository};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::set::{NODES, Open, Set, TOKEN, succeeded};
@@ -22,7 +23,7 @@ const STORED: [(&str, &str); 3] = [
 fn a_new_backup_is_restored_whole() {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let set = Set::new("8b48b01", "killed");
-    restore(take(&set).path(), &set);
+    restore(take(&set).path(), set.told());
 }
 
 #[test]
@@ -31,7 +32,7 @@ fn stored_backups_are_restored_whole() {
     for (archive, release) in STORED {
         let backup = unpack(archive);
         let set = Set::new(release, "killed");
-        let open = restore(backup.path(), &set);
+        let open = restore(backup.path(), set.told());
         if set.level() == 4 {
             let warned = command(&open, "restore . --topic redis-in-log --as as-topic", backup.path());
             assert!(warned.contains("returns as a plain topic") && warned.contains("finalize"), "{warned}");
@@ -65,7 +66,7 @@ fn stored_streams_and_buckets_return_as_their_kinds_and_stay_so() {
     assert_eq!(lacks(&told, &read), Vec::<String>::new());
 }
 
-fn unpack(archive: &str) -> TempDir {
+pub fn unpack(archive: &str) -> TempDir {
     let archive = repository().join("tests/baseline").join(archive);
     let backup = tempfile::tempdir().expect("a folder");
     run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path()));
@@ -73,7 +74,7 @@ fn unpack(archive: &str) -> TempDir {
 }
 
 /// Runs a command in `folder` as an administrator, and returns its warnings.
-fn command(open: &Open, line: &str, folder: &Path) -> String {
+pub fn command(open: &Open, line: &str, folder: &Path) -> String {
     let token = open.servers.home.path().join("token");
     std::fs::write(&token, TOKEN).expect("a file");
     let mut command = Command::new(binary());
@@ -93,19 +94,19 @@ pub fn take(set: &Set) -> TempDir {
     backup
 }
 
-fn restore(backup: &Path, set: &Set) -> Open {
-    let mut told = set.told();
+/// Starts a cluster on a backup, and waits until clients read what a set has `told`.
+pub fn restore(backup: &Path, mut told: Value) -> Open {
     let servers = Servers::new(NODES, &[]);
     run(Command::new(binary()).arg("restore").arg(backup).arg(servers.home.path()));
     let cluster = told["holds"]["cluster"].as_object_mut().expect("an object");
     cluster.retain(|name, _| !["id", "nodes", "operations", "reassignments"].contains(&name.as_str()));
     // An unfinished move is restored at its target.
     told["holds"]["topics"]["parked"]["partitions"][0]["replicas"] = serde_json::json!([3]);
-    let open = Open::start(servers, set.day());
+    let open = Open::start(servers, told["day"].as_i64().expect("a day"));
     open.await_same(&told["holds"]);
     open
 }
 
-fn run(command: &mut Command) {
+pub fn run(command: &mut Command) {
     succeeded(&format!("{command:?}"), &command.output().expect("the program starts"));
 }

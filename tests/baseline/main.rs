@@ -3,6 +3,7 @@
 //! release.
 //! The folders that are stored are never changed.
 
+mod archives;
 mod backups;
 mod make;
 mod set;
