@@ -7,7 +7,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap sim-mutants
 
 # Cargo would compile RocksDB too, but without showing progress.
 bootstrap:
@@ -47,7 +47,7 @@ check: bootstrap
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
 	pyflakes3 docs/move tests/cli tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
-	  tests/clients/python/backup_transactions.py \
+	  tests/clients/python/backup_transactions.py tests/clients/python/archive*.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
 	  tests/clients/python/share_order.py tests/clients/python/share_worker*.py \
 	  tests/clients/python/transaction_queues.py \
@@ -106,6 +106,11 @@ bench-growth: build
 bench-order: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
+
+# A quiet producer's latency on 300 partitions, with and without the archive; fails if its p99 rises by a fifth.
+bench-archive: build
+	@deploy/bootstrap test
+	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
 
 # The wake-ups, requests, rows and allocations of one Raft entry. `make test` fails when they change.
 bench-entry: bootstrap

@@ -30,12 +30,12 @@ class Cost:
     growth_max: float = GROWTH_MAX
 
 
-def until(what: str, holds: Callable[[], bool]) -> None:
+def until(what: str, holds: Callable[[], bool], period: float = 0.2) -> None:
     deadline = time.monotonic() + PATIENCE
     while not holds():
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {PATIENCE} s until {what}")
-        time.sleep(0.2)
+        time.sleep(period)
 
 
 @dataclass
@@ -98,10 +98,11 @@ class Cluster:
 
 
 @contextmanager
-def started(binary: str, first_port: int, nodes: int, doors: tuple[str, ...] = ()) -> Iterator[Cluster]:
+def started(binary: str, first_port: int, nodes: int, doors: tuple[str, ...] = (), settings: tuple[str, ...] = ()) -> Iterator[Cluster]:
     listeners = ["kafka", "amqp", "admin", "peer", *doors]
     ports = [f"--{name}-port={first_port + 5 * place}" for place, name in enumerate(listeners)]
     command = [binary, "dev", "--ephemeral", "--plain", f"--nodes={nodes}", "--set=limits.partitions_max=20000", *ports]
+    command += [f"--set={setting}" for setting in settings]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout

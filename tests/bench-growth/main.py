@@ -5,9 +5,11 @@ Fails where a cost grows clearly, or a case does not finish."""
 import argparse
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 
+import archives
 import backups
 import queues
 import streams
@@ -28,6 +30,7 @@ class Case:
     nodes: int = 1
     # Earlier releases have no Redis or NATS port, and can run the other cases.
     doors: tuple[str, ...] = ()
+    start: Callable[..., AbstractContextManager[Cluster]] = started
 
 
 CASES = {
@@ -51,11 +54,12 @@ CASES = {
     "delete-records": Case(topics.delete_records, 10_000),
     "three-nodes": Case(partial(queues.definitions, 10), 50_000, nodes=3),
     "backup": Case(backups.backup, 2_000),
+    "archive": Case(archives.points, archives.GIBIBYTE_MEGABYTES, start=archives.started_with_place),
 }
 
 
 def measure(case: Case, size: int, options: argparse.Namespace) -> dict[str, Cost]:
-    with started(options.binary, options.port, case.nodes, case.doors) as cluster:
+    with case.start(options.binary, options.port, case.nodes, case.doors) as cluster:
         case.run(cluster, size)
         return cluster.costs
 
@@ -99,7 +103,7 @@ def main() -> int:
             parser.error(f"no case begins with '{wanted}'")
     chosen = [name for name in CASES if name.startswith(tuple(options.cases or CASES))]
     print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails;")
-    print(f"of memory, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
+    print(f"of memory or a point, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
     print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")
