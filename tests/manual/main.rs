@@ -2,6 +2,7 @@
 //! commands print what the pages show. `REWRITE=1` writes the reference pages and the commands' output.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use harness::{Cluster, Options, binary, free_ports, repository};
@@ -9,7 +10,9 @@ use harness::{Cluster, Options, binary, free_ports, repository};
 const WORKER: &str = "docs/worker.md";
 /// These pages share one cluster on separate machines, in this order.
 const ON_MACHINES: [&str; 6] =
-    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", "docs/backup.md", "docs/security.md", PERMISSIONS];
+    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", BACKUP, "docs/security.md", PERMISSIONS];
+/// This page starts its dev cluster with a place for the archive, and a key.
+const BACKUP: &str = "docs/backup.md";
 /// This page starts its dev cluster with a secret.
 const PERMISSIONS: &str = "docs/permissions.md";
 /// This section runs on a dev cluster, even in a page of `ON_MACHINES`.
@@ -30,13 +33,24 @@ fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {
 
 fn passes_on_a_new_cluster(script: &str, arguments: &[&str]) {
     let data = tempfile::tempdir().expect("a temporary folder");
-    let settings: &[&str] = if arguments == [PERMISSIONS] { &["cluster.secret=the secret of the manual"] } else { &[] };
+    let settings: &[&str] = match arguments {
+        [PERMISSIONS] => &["cluster.secret=the secret of the manual"],
+        [BACKUP] => archive_settings(data.path()),
+        _ => &[],
+    };
     let folder = Some(data.path().to_owned());
     let options = Options { data: folder, settings, redis: true, nats: true, ..Options::default() };
     let cluster = Cluster::start(options);
     let ready = cluster.ready.to_string();
     passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, arguments);
     cluster.stop();
+}
+
+/// Puts the archive and its key into `folder`, from where the page links them to its desk.
+fn archive_settings(folder: &Path) -> &'static [&'static str] {
+    fs::write(folder.join("archive.key"), "the key of the archive in the manual").expect("a file");
+    let setting = |key: &str, name: &str| -> &'static str { format!("{key}={}/{name}", folder.display()).leak() };
+    vec![setting("archive.to", "vault"), setting("archive.key_file", "archive.key")].leak()
 }
 
 #[test]
