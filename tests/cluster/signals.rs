@@ -253,6 +253,26 @@ fn nodes_that_keep_standing_still_keep_their_leaders() {
     assert!(servers.nodes[0].said(0).contains("raise raft.node_dead_after"));
 }
 
+#[test]
+fn a_silent_node_stays_among_the_brokers_but_leads_nothing() {
+    let _room = together();
+    let mut servers = Servers::new(3, &[]);
+    servers.start_all();
+    servers.ready_within(READY_WITHIN);
+    run(&servers, "topic create scratch -p 1 -r 1");
+    run(&servers, "partition move scratch 0 --to 3 --watch");
+
+    servers.proxy.set(&[(1, 3), (3, 1), (2, 3), (3, 2)], CUT);
+    let address = servers.nodes[0].kafka().to_string();
+    let metadata = within(READY_WITHIN, || {
+        let listed = Command::new("kcat").args(["-L", "-J", "-t", "scratch", "-b", &address]).output();
+        let metadata: Value = serde_json::from_slice(&listed.expect("kcat runs").stdout).unwrap_or_default();
+        if metadata["topics"][0]["partitions"][0]["leader"] == -1 { Ok(metadata) } else { Err(metadata.to_string()) }
+    });
+    assert_eq!(metadata["topics"][0]["partitions"][0]["isrs"], json!([]));
+    assert_eq!(metadata["brokers"].as_array().map(Vec::len), Some(3), "{metadata}");
+}
+
 /// Runs the command line against node 1, and returns its exit code and standard output.
 fn flotilla(servers: &Servers, line: &str) -> (i32, String) {
     let mut command = Command::new(binary());

@@ -47,6 +47,8 @@ struct Inner {
     credentials: Credentials,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     view: Mutex<View>,
+    /// The address that [`Client::any`] has last connected to.
+    favourite: Mutex<Option<String>>,
 }
 
 /// The connection to one address; the lock is held while connecting, so that callers share one attempt.
@@ -93,7 +95,13 @@ impl Client {
     /// Like [`Self::new`], with TLS or a login.
     pub fn with(bootstrap: &str, credentials: Credentials) -> Self {
         let seeds = bootstrap.split(',').map(str::trim).filter(|seed| !seed.is_empty()).map(str::to_owned).collect();
-        Self(Arc::new(Inner { seeds, credentials, links: Default::default(), view: Default::default() }))
+        Self(Arc::new(Inner {
+            seeds,
+            credentials,
+            links: Mutex::default(),
+            view: Mutex::default(),
+            favourite: Mutex::default(),
+        }))
     }
 
     /// Whether the client has a password, or TLS and so perhaps a certificate.
@@ -128,13 +136,21 @@ impl Client {
         Ok(connection)
     }
 
-    /// A connection to any broker that answers: known brokers first, then the bootstrap addresses.
+    /// A connection to any broker that answers. The last such broker comes first, since Metadata also names silent
+    /// ones; then the known brokers, then the bootstrap addresses.
     pub async fn any(&self) -> Result<Arc<Connection>, Error> {
+        let favourite = self.0.favourite.lock().clone();
         let known: Vec<String> = self.0.view.lock().brokers.values().cloned().collect();
+        let mut addresses = [known.as_slice(), self.0.seeds.as_slice()].concat();
+        addresses.sort_by_key(|address| Some(address) != favourite.as_ref());
+
         let mut first = None;
-        for address in known.iter().chain(&self.0.seeds) {
+        for address in &addresses {
             match self.link(address).await {
-                Ok(link) => return Ok(link),
+                Ok(link) => {
+                    *self.0.favourite.lock() = Some(address.clone());
+                    return Ok(link);
+                }
                 Err(error) => first = first.or(Some(error)),
             }
         }

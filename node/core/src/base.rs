@@ -161,6 +161,11 @@ impl Base {
         self.router.is_presumed_alive(node)
     }
 
+    /// Whether `node` is presumed alive, or has been silent for less than 5 s and is not known to have ended.
+    pub fn is_alive_or_paused(&self, node: NodeId) -> bool {
+        self.router.is_alive_or_paused(node)
+    }
+
     /// Whether so little space is left that appends are refused.
     pub fn is_disk_full(&self) -> bool {
         self.conditions.disk_full.load(Ordering::Relaxed)

@@ -39,6 +39,12 @@ pub(super) struct PartitionView {
     pub(super) offline: Vec<i32>,
 }
 
+/// Whether a node is left out of the brokers. A node that is only silent stays for some seconds, since clients drop
+/// their connection to a broker that leaves, and a consumer of librdkafka may then wait for its metadata for ever.
+pub(super) fn is_fenced(call: &Call, node: NodeId) -> bool {
+    !call.rooms().is_alive_or_paused(node)
+}
+
 /// The view of this moment.
 pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
     let rooms = call.rooms();
@@ -62,16 +68,6 @@ pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
 }
 
 impl<L: Fn(GroupId) -> Leader> View<L> {
-    /// The living nodes that are registered.
-    pub(super) fn living(&self) -> impl Iterator<Item = NodeId> {
-        self.image.nodes.keys().copied().filter(|node| self.alive.contains(node))
-    }
-
-    /// Whether heartbeats of a node arrive.
-    pub(super) fn is_alive(&self, node: NodeId) -> bool {
-        self.alive.contains(&node)
-    }
-
     /// All partitions of a topic.
     pub(super) fn partitions(&self, topic: &Topic) -> impl Iterator<Item = PartitionView> {
         (0..).zip(&topic.partitions).map(|(index, partition)| self.partition(index, partition))
@@ -179,7 +175,6 @@ pub(super) mod tests {
         assert_eq!((partition.error, partition.leader), (ErrorCode::LeaderNotAvailable, -1));
         assert_eq!(partition.offline, [leader]);
         assert!(!partition.in_sync.contains(&leader));
-        assert_eq!(view.living().count(), 2);
     }
 
     #[test]

@@ -99,7 +99,7 @@ async fn current_fleet(client: &Client) -> anyhow::Result<Fleet> {
     Ok(fleet)
 }
 
-/// Metadata names the living nodes, and no sizes: every replica weighs the same.
+/// Metadata names the nodes that may be alive, and no sizes: every replica weighs the same.
 fn fleet(metadata: &MetadataResponse) -> Fleet {
     let node = |id: &i32| NodeId(id.unsigned_abs());
     let nodes = metadata.brokers.iter().map(|broker| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::NodeId;
 use tokio::time::Instant;
 
-use super::Router;
+use super::{Liveness, Router};
 
 /// Shorter pauses get no line in the log.
 const LOGGED_FROM: Duration = Duration::from_secs(1);
@@ -67,6 +67,11 @@ impl Router {
         let lived_at = |then| self.peers.read().get(&node).is_some_and(|peer| peer.lives_at(then, self.dead_after));
         self.is_alive(node) || self.tick().is_some_and(lived_at)
     }
+
+    /// Whether `node` is presumed alive, or silent so briefly that it may only be paused.
+    pub fn is_alive_or_paused(&self, node: NodeId) -> bool {
+        self.is_presumed_alive(node) || self.liveness(node) == Liveness::Paused
+    }
 }
 
 #[cfg(test)]
@@ -94,6 +99,26 @@ mod tests {
         assert!(!router.is_presumed_alive(NodeId(3)), "node 3 was dead before the pause");
         run_a_second().await;
         assert!(!router.is_presumed_alive(NodeId(2)), "node 2 stays silent after the pause");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_node_may_be_paused_for_five_seconds_unless_its_process_has_ended() {
+        let router = Router::new(NodeId(1), Duration::from_millis(500));
+        let after_tenths = async |tenths: u32| {
+            for _ in 0..tenths {
+                advance(Duration::from_millis(100)).await;
+                router.tick();
+            }
+            [2, 3].map(|node| router.is_alive_or_paused(NodeId(node)))
+        };
+        router.heard(NodeId(2), PeerState::default(), None);
+        router.heard(NodeId(3), PeerState::default(), None);
+        assert_eq!(after_tenths(10).await, [true, true]);
+
+        router.refused(NodeId(3), Instant::now());
+        assert_eq!(after_tenths(0).await, [true, false]);
+        assert_eq!(after_tenths(39).await, [true, false]);
+        assert_eq!(after_tenths(1).await, [false, false]);
     }
 
     #[tokio::test(start_paused = true)]

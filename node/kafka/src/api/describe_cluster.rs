@@ -22,9 +22,9 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
             ..Default::default()
         };
     }
-    let view = view::now(&call);
-    let fenced = |id: NodeId| !view.is_alive(id);
-    let nodes = view.image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
+    let image = call.rooms().image();
+    let fenced = |id: NodeId| view::is_fenced(&call, id);
+    let nodes = image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
     let brokers = nodes.filter_map(|id| {
         let (host, port, rack) = call.endpoint(id)?;
         let rack = rack.map(Str::from);

@@ -29,7 +29,8 @@ const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
 pub(crate) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {
     let view = view::now(&call);
-    let brokers = view.living().filter_map(|id| {
+    let nodes = view.image.nodes.keys().copied().filter(|id| !view::is_fenced(&call, *id));
+    let brokers = nodes.filter_map(|id| {
         let (host, port, rack) = call.endpoint(id)?;
         let rack = rack.map(Str::from);
         Some(MetadataResponseBroker {
