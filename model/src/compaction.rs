@@ -3,6 +3,7 @@
 //! Invariant: no record younger than `min.compaction.lag.ms` is chosen, and none from the last stable offset on.
 
 use crate::partition::{Mark, PartitionMachine};
+use crate::planted::{self, Bug};
 
 /// A pass that frees this share of the bytes it reads is always worth it. The rest is written again on every replica.
 const FREED_SHARE: f64 = 0.5;
@@ -58,6 +59,9 @@ fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
 /// A pass drops aborted records. One that only saves space ends by this offset, so that the share groups which read
 /// such records lose none. Retention waits only for the groups that pin.
 fn spared_from(machine: &PartitionMachine, only_pins: bool) -> i64 {
+    if planted::is(Bug::HeldAbortedDropped) {
+        return i64::MAX;
+    }
     let unfinished = machine.stream().oldest_of_uncommitted(machine.extent(), only_pins);
     unfinished.filter(|oldest| *oldest < machine.aborted_end()).unwrap_or(i64::MAX)
 }

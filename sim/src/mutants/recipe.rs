@@ -88,6 +88,8 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::AbortedWinsKey | Bug::PendingOffsetsCount => transactions::favourite_of(seed) == Ending::Abort,
         Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
         Bug::OpenRecordMissing | Bug::LateEndRuns => transactions::favourite_of(seed) == Ending::Commit,
+        // Records wait longest behind their keys.
+        Bug::HeldAbortedDropped => shares::is_ordered(seed) && !shares::reads_committed(seed),
         Bug::AnybodyAcknowledges | Bug::DismissAccepts | Bug::RecallCounts => !shares::is_ordered(seed),
         _ => true,
     }
@@ -155,7 +157,7 @@ fn of_coordinators(bug: Bug) -> Option<Recipe> {
         OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
         RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
         LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
-        AnybodyAcknowledges | DismissAccepts => Recipe::new(&[Shares], &[]),
+        AnybodyAcknowledges | DismissAccepts | HeldAbortedDropped => Recipe::new(&[Shares], &[]),
         RecallCounts => Recipe::new(&[Shares], &[TRANSFERS, NEW_LEADERS]),
         _ => return None,
     };

@@ -45,13 +45,17 @@ pub fn is_ordered(seed: u64) -> bool {
     seed.is_multiple_of(3)
 }
 
+pub fn reads_committed(seed: u64) -> bool {
+    seed % 4 < 2
+}
+
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let configs = [("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
     for topic in [PHOTOS, SPOILED] {
         admin::create(NODES, topic.name, topic.partitions, &configs).await;
     }
     history.borrow_mut().groups.share_groups.is_ordered = is_ordered(seed);
-    history.borrow_mut().groups.share_groups.reads_committed = seed % 4 < 2;
+    history.borrow_mut().groups.share_groups.reads_committed = reads_committed(seed);
 
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x54A2);
     let mut writers = JoinSet::new();
