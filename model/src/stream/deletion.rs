@@ -77,7 +77,7 @@ impl StreamState {
         let wanted = self.count(extent.start, trim.end.clamp(extent.start, extent.next));
         let wanted = wanted.saturating_sub(trim.keep).min(limit);
         if wanted > 0 && trim.policy == DeletePolicy::OnlyAcknowledged {
-            ranges = self.unwanted(&ranges, extent, true).runs().collect();
+            ranges = self.unwanted(&ranges, extent, |_every_cursor| true).runs().collect();
         }
 
         let mut named: Vec<(i64, i64)> = Vec::new();

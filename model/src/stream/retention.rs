@@ -4,7 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
+use super::{
+    Block, Condition, Cursor, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId,
+};
 use crate::cursor::ackset::OffsetSet;
 use crate::limits;
 use crate::named::is_default;
@@ -273,11 +275,12 @@ impl StreamState {
 
     /// Removes those records of the ranges that no cursor but a share group's needs.
     pub(super) fn erase_unwanted(&mut self, ranges: &[(i64, i64)], extent: Extent) {
-        self.unwanted(ranges, extent, false).runs().for_each(|(from, to)| self.erase(from, to));
+        let unwanted = self.unwanted(ranges, extent, |cursor| cursor.share().is_none());
+        unwanted.runs().for_each(|(from, to)| self.erase(from, to));
     }
 
-    /// The offsets of the ranges that lie in the log, and that no cursor needs.
-    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent, shares_count: bool) -> OffsetSet {
+    /// The offsets of the ranges that lie in the log, and that no cursor needs which `counts`.
+    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent, counts: fn(&Cursor) -> bool) -> OffsetSet {
         let mut unwanted = OffsetSet::default();
         let mut span = Extent { start: extent.next, next: extent.start };
         for (from, to) in ranges.iter().map(|(from, to)| (extent.start.max(*from), extent.next.min(*to))) {
@@ -285,7 +288,7 @@ impl StreamState {
             span = Extent { start: span.start.min(from), next: span.next.max(to) };
         }
 
-        let cursors = self.cursors.open.values().filter(|cursor| shares_count || cursor.share().is_none());
+        let cursors = self.cursors.open.values().filter(|cursor| counts(cursor));
         let mut needed = cursors.flat_map(|cursor| cursor.needed(span));
         while !unwanted.is_empty()
             && let Some((from, to)) = needed.next()

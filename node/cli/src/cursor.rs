@@ -148,11 +148,7 @@ impl At<'_> {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let at = At { address: &options.admin.admin, format: options.output.output, vhost: &options.vhost };
-    if let Verb::Set { which, .. } | Verb::Seek { which, .. } | Verb::Redrive { which, .. } | Verb::Rm { which, .. } =
-        &options.verb
-    {
-        note_kind(at, which, matches!(options.verb, Verb::Redrive { .. })).await;
-    }
+    note_kind(at, &options.verb).await;
 
     match options.verb {
         Verb::Ls { stream } => return ls(at, stream).await,
@@ -176,11 +172,16 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
 /// An operator may change a JetStream consumer or a share group, which Redis' clients may not, and should know it.
 /// The verbs that refuse a share group name its kind themselves.
-async fn note_kind(at: At<'_>, which: &Which, serves_shares: bool) {
+async fn note_kind(at: At<'_>, verb: &Verb) {
+    let (Verb::Set { which, .. } | Verb::Seek { which, .. } | Verb::Redrive { which, .. } | Verb::Rm { which, .. }) =
+        verb
+    else {
+        return;
+    };
     let detail = get(at.address, &at.path(which, "")).await.and_then(|response| response.json::<NamedCursorDetail>());
     if let Ok(NamedCursorDetail { cursor, .. }) = detail
         && cursor.leases
-        && (serves_shares || !cursor.share)
+        && (!cursor.share || matches!(verb, Verb::Redrive { .. }))
     {
         note(format!("{} is a {}", which.name, if cursor.share { "share group" } else { "JetStream consumer" }));
     }
