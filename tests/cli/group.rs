@@ -55,6 +55,9 @@ fn a_group_is_reset_described_and_removed() {
         refused(&["reset", "readers", "--topic", "orders", "-p", "7", "--to", "latest"]).contains("no partition 7")
     );
     assert_eq!(group(&["alter", "readers", "--set", "consumer.session.timeout.ms=1m"])["result"], "altered");
+    let configs = group(&["configs", "readers"]);
+    let own = Vec::from_iter(configs.as_array().unwrap().iter().filter(|entry| entry["own"] == true));
+    assert_eq!(own, [&serde_json::json!({ "name": "consumer.session.timeout.ms", "value": "60000", "own": true })]);
     let too_rare = ["alter", "readers", "--set", "consumer.heartbeat.interval.ms=2m"];
     assert!(refused(&too_rare).contains("consumer.session.timeout.ms (60000) must be greater"));
     group(&["alter", "readers", "--unset", "consumer.session.timeout.ms"]);

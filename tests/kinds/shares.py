@@ -80,6 +80,8 @@ def check_shown() -> None:
     lines = [line.split() for line in flotilla("group", "describe", "workers").stdout.splitlines()]
     assert " ".join(lines[0]) == "workers: Stable, share protocol, 1 member, lag 4", lines
     assert lines[3][:4] + lines[3][-2:] == ["jobs-1", "3", "5", "2", "1", "1"], lines
+    row = json.loads(flotilla("group", "describe", "workers", "-o", "json").stdout)["partitions"][1]
+    assert (row["pending"], row["dead"]) == (1, 1), row
     peeked = json.loads(flotilla("cursor", "peek", "jobs", "workers", "-o", "json").stdout)
     assert [message["state"] for message in peeked] == ["dead", "pending", "unread"] * 2, peeked
 

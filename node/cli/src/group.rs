@@ -17,7 +17,7 @@ use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::quantity::{argument, kafka_settings};
 use super::whence::{offsets, understood, whence};
 use super::{Admin, Bootstrap, Output, cursor, get, post, segment};
-use crate::client::{Client, ConfigChange};
+use crate::client::{Client, ConfigChange, ConfigEntry};
 use crate::client_of;
 
 #[derive(Debug, Args)]
@@ -41,6 +41,13 @@ enum Verb {
     #[command(after_help = "Examples:\n  flotilla group describe readers")]
     Describe {
         /// Group id
+        group: String,
+    },
+    /// Show a group's configs, also before the group exists
+    #[command(after_help = "Examples:\n  flotilla group configs mailers")]
+    Configs {
+        /// Group id
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         group: String,
     },
     /// Change a group's configs, also before the group exists
@@ -127,6 +134,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     match options.verb {
         Verb::Ls => return ls(admin, format).await,
         Verb::Describe { group } => describe(admin, format, &one(admin, &group).await?.into()).await?,
+        Verb::Configs { group } => configs(&client, format, &group).await?,
         Verb::Alter(wanted) => alter(&client, format, wanted).await?,
         Verb::Reset(reset) => self::reset(&client, format, reset).await?,
         Verb::Rebalance(wanted) => rebalance(admin, format, &wanted).await?,
@@ -151,6 +159,15 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn configs(client: &Client, format: Format, group: &str) -> anyhow::Result<()> {
+    let row = |entry: &ConfigEntry| {
+        let source = if entry.own { "group" } else { "default" };
+        [entry.name.clone(), entry.value.clone().unwrap_or_else(|| "-".to_owned()), source.to_owned()]
+    };
+    let entries = client.group_configs(group).await?;
+    print(format, &entries, |entries| table(["CONFIG", "VALUE", "SOURCE"], &Vec::from_iter(entries.iter().map(row))))
 }
 
 async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {
@@ -261,8 +278,19 @@ async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
 
 async fn describe(admin: &str, format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
     let group = &shown.group;
-    let tables = if group.is_share() { share_tables(admin, group).await } else { partition_table(group) };
-    print(format, shown, |_| {
+    let mut json = serde_json::to_value(shown)?;
+    let tables = if group.is_share() {
+        let counts = share_counts(admin, group).await;
+        for (place, counts) in counts.iter().enumerate() {
+            json["partitions"][place]["pending"] = counts.pending.into();
+            json["partitions"][place]["dead"] = counts.dead.into();
+        }
+        share_tables(group, &counts)
+    } else {
+        partition_table(group)
+    };
+
+    print(format, &json, |_| {
         let members = counted(group.members.len() as u64, "member");
         let ConsumerGroup { group: id, state, protocol, .. } = group;
         format!("{id}: {state}, {protocol} protocol, {members}, lag {}\n{tables}", lag(shown))
@@ -296,17 +324,32 @@ fn partition_table(group: &ConsumerGroup) -> String {
     super::terminal::table(head, &Vec::from_iter(group.partitions.iter().map(row)), &["GROWTH/S"])
 }
 
-/// A partition of a share group has no single owner, so the members have a table of their own.
-async fn share_tables(admin: &str, group: &ConsumerGroup) -> String {
-    let mut rows = Vec::new();
+/// The records of a share group in one partition; `None` if its leader does not answer.
+struct ShareCounts {
+    pending: Option<u64>,
+    dead: Option<u64>,
+}
+
+/// In the order of the group's partitions.
+async fn share_counts(admin: &str, group: &ConsumerGroup) -> Vec<ShareCounts> {
+    let mut counts = Vec::new();
     for partitions in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
         let cursors = cursor::of_share_group(admin, DEFAULT_VHOST, &partitions[0].topic, &group.group).await;
         let figures: BTreeMap<_, _> =
             cursors.unwrap_or_default().into_iter().filter_map(|it| Some((it.partition, it.figures?))).collect();
         for partition in partitions {
             let figures = figures.get(&partition.partition);
-            rows.push(partition_row(partition, [figures.map(|it| it.pending), figures.map(|it| it.dead)].map(known)));
+            counts.push(ShareCounts { pending: figures.map(|it| it.pending), dead: figures.map(|it| it.dead) });
         }
+    }
+    counts
+}
+
+/// A partition of a share group has no single owner, so the members have a table of their own.
+fn share_tables(group: &ConsumerGroup, counts: &[ShareCounts]) -> String {
+    let mut rows = Vec::new();
+    for (partition, counts) in group.partitions.iter().zip(counts) {
+        rows.push(partition_row(partition, [counts.pending, counts.dead].map(known)));
     }
     let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "PENDING", "DEAD"];
 

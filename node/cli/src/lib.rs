@@ -87,7 +87,7 @@ enum Command {
     Connection(Noun<connection::Verb>),
     /// Consumers of all protocols: ls
     Consumer(consumer::Options),
-    /// Consumer groups: ls, describe, alter, reset, rebalance, remove, rm
+    /// Consumer groups: ls, describe, configs, alter, reset, rebalance, remove, rm
     Group(group::Options),
     /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
     Cursor(cursor::Options),

@@ -34,13 +34,13 @@ pub enum ConfigChange {
     Unset(String),
 }
 
-/// One key of a topic's configuration.
+/// One key of a topic's or a group's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct ConfigEntry {
     /// Kafka's name.
     pub name: String,
     pub value: Option<String>,
-    /// Set on the topic itself, not inherited.
+    /// Set on the topic or group itself, not inherited.
     pub own: bool,
 }
 
@@ -235,8 +235,17 @@ impl Client {
     /// A topic's configuration, all keys.
     pub async fn topic_configs(&self, name: &str) -> Result<Vec<ConfigEntry>, Error> {
         const FROM_TOPIC: i8 = 1;
-        let resource =
-            DescribeConfigsResource { resource_type: TOPIC, resource_name: text(name), ..Default::default() };
+        self.all_configs(TOPIC, name, FROM_TOPIC).await
+    }
+
+    /// A group's configuration, all keys.
+    pub async fn group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>, Error> {
+        const FROM_GROUP: i8 = 8;
+        self.all_configs(GROUP, group, FROM_GROUP).await
+    }
+
+    async fn all_configs(&self, resource_type: i8, name: &str, own_source: i8) -> Result<Vec<ConfigEntry>, Error> {
+        let resource = DescribeConfigsResource { resource_type, resource_name: text(name), ..Default::default() };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
         let response = self.any().await?.call(&request).await?;
         let answer = response.results.into_iter().next().ok_or(Error::NoLeader)?;
@@ -244,7 +253,7 @@ impl Client {
         let entry = |config: wire::kafka::messages::describe_configs::DescribeConfigsResourceResult| ConfigEntry {
             name: config.name.to_string(),
             value: config.value.map(|value| value.to_string()),
-            own: config.config_source == FROM_TOPIC,
+            own: config.config_source == own_source,
         };
         Ok(answer.configs.into_iter().map(entry).collect())
     }
