@@ -49,7 +49,7 @@ check: bootstrap
 	pyflakes3 docs/move tests/cli tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
 	  tests/clients/python/backup_transactions.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
-	  tests/clients/python/share_order.py tests/clients/python/share_worker*.py \
+	  tests/clients/python/share_*.py \
 	  tests/clients/python/transaction_queues.py \
 	  tests/clients/python/transaction_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
