@@ -1,6 +1,7 @@
 //! The archive under load at all four doors, while its node and its store die and replicas move. Each point is
 //! restored and read by real clients, once nothing is left of the cluster but the store and the key.
 
+mod bucket;
 mod faults;
 mod objects;
 
