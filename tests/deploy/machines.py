@@ -120,7 +120,7 @@ def package() -> None:
 
 def archive() -> None:
     pack()
-    machines = cluster(documented("Archive"), "/usr/local")
+    machines = cluster(documented("Tarball"), "/usr/local")
     for machine in machines:
         assert "/usr/local/bin/flotilla hides" in machine.sh("dpkg --install flotilla_*.deb 2>&1")
     serve(machines, "/usr/local/bin/flotilla")
