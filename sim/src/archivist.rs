@@ -20,7 +20,7 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::checker::backup_restores::{BackupRestores, GroupCopy};
+use crate::checker::backup_restores::{BackupRestores, CopySource, GroupCopy};
 use crate::checker::committed_stays::CommittedStays;
 use crate::cluster::{State, View};
 use crate::disk::Disks;
@@ -92,13 +92,7 @@ impl Archivist {
             }
             Step::Copying(calls) => {
                 let Some(copies) = results(calls) else { return };
-                let mut restored = RestoredTransactions::default();
-                for copy in copies.into_values().flatten() {
-                    match self.checker.restore(at, &copy, log, history) {
-                        Some(shard) => restored.add_shard(&copy, shard, history),
-                        None => restored.add_log(copy, views),
-                    }
-                }
+                let restored = restore_copies(at, copies.into_values().flatten(), &self.checker, views, log, history);
                 let Pauses { began, are_staggered, .. } = *self.pauses.lock();
                 if !are_staggered {
                     restored.read(at, Reader::Backup(began), history);
@@ -122,6 +116,25 @@ impl Archivist {
         }
         running.choose(&mut self.rng).copied().into_iter().collect()
     }
+}
+
+/// Restores and checks each copy. Returns what they hold of the transactions.
+pub fn restore_copies(
+    at: Duration,
+    copies: impl IntoIterator<Item = GroupCopy>,
+    checker: &BackupRestores,
+    views: &[View],
+    log: &CommittedStays,
+    history: &mut History,
+) -> RestoredTransactions {
+    let mut restored = RestoredTransactions::default();
+    for copy in copies {
+        match checker.restore(at, &copy, log, history) {
+            Some(shard) => restored.add_shard(&copy, shard, history),
+            None => restored.add_log(copy, views),
+        }
+    }
+    restored
 }
 
 /// Spawns `work` in a node's process, if the node has one.
@@ -175,7 +188,7 @@ async fn copy_share(backups: Backups, id: u64, share: BTreeMap<GroupId, ChosenRe
     let mut copies = Vec::new();
     for (group, source) in share {
         if let Some(bytes) = read(&backups, id, group, source).await {
-            copies.push(GroupCopy { group, source, bytes });
+            copies.push(GroupCopy { group, source: CopySource::Replica(source), bytes });
         }
     }
     backups.end(id);

@@ -3,6 +3,9 @@
 
 pub mod acknowledged_stays;
 pub mod allowed_admitted;
+pub mod archive_holds;
+pub mod archive_remains;
+pub mod archive_verifies;
 pub mod backup_covers;
 pub mod backup_restores;
 pub mod batches_whole;

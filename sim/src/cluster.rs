@@ -11,12 +11,14 @@ use crate::clock::SimClock;
 use crate::disk::Disks;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
+use crate::objects::SimObjects;
 use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NATS_PORT, NODES, PEER_PORT, Password, REDIS_PORT, host};
 use crate::process::{Order, Process};
 use node_core::config::units::{Raw, Setting};
 use node_core::config::users::Users;
 use node_core::config::{
-    Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Storage,
+    Amqp, ArchiveConfig, ArchivePlace, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis,
+    Secret, Storage,
 };
 use node_core::rooms::Rooms;
 use node_core::seams::Seams;
@@ -73,6 +75,7 @@ pub struct Machine {
     pub node: u32,
     /// Whether its processes open the NATS door.
     pub has_nats: bool,
+    archive: ArchiveConfig,
     seams: Seams,
     /// The peer and storage formats of the next process.
     formats: Formats,
@@ -105,6 +108,7 @@ impl Machine {
         Self {
             node,
             has_nats: false,
+            archive: ArchiveConfig::default(),
             seams,
             formats,
             secrets: ["", ""],
@@ -146,6 +150,12 @@ impl Machine {
         std::mem::replace(&mut self.secrets, secrets) != secrets
     }
 
+    /// Gives the next processes a place for the archive.
+    pub fn archive_to(&mut self, objects: &SimObjects) {
+        self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
+        self.seams.engine = objects.beside(self.seams.engine.clone(), self.node);
+    }
+
     /// Starts the process. False if there is one.
     pub fn start(&mut self) -> bool {
         let start = self.process.is_none();
@@ -153,7 +163,8 @@ impl Machine {
             self.seams.formats = self.formats;
             self.member = true;
             let config = config(self.node, self.secrets);
-            self.process = Some(Process::start(config, extras(self.has_nats), self.seams.clone()));
+            let extras = Extras { archive: self.archive.clone(), ..extras(self.has_nats) };
+            self.process = Some(Process::start(config, extras, self.seams.clone()));
         }
         start
     }

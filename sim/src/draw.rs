@@ -53,6 +53,8 @@ pub enum Workload {
     Transactions,
     /// Kafka's share groups.
     Shares,
+    /// The nodes keep an archive in a store that fails, and its points are verified and restored.
+    Archive,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -66,7 +68,7 @@ impl Workload {
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
             Self::Restores => 40,
-            Self::Probes | Self::Redis | Self::Library | Self::Nats | Self::Shares => 33,
+            Self::Probes | Self::Redis | Self::Library | Self::Nats | Self::Shares | Self::Archive => 33,
             Self::Locks => 25,
             // A run with logins has no upgrade, and hardly any damage.
             Self::Logins => 15,
@@ -75,13 +77,13 @@ impl Workload {
 
     /// Whether a seed that draws only such workloads gets `log` too.
     fn needs_company(self) -> bool {
-        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares)
+        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares | Self::Archive)
     }
 
     /// Whether its checkers hold while clocks differ by most of a minute. The delays and ages of other workloads may
     /// rightly be off by as much, which is longer than a run.
     fn bears_skew(self) -> bool {
-        matches!(self, Self::Locks | Self::Log | Self::Admins | Self::Backups | Self::Deposed)
+        matches!(self, Self::Locks | Self::Log | Self::Admins | Self::Backups | Self::Deposed | Self::Archive)
     }
 }
 
@@ -154,7 +156,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
-        Workload::Transactions | Workload::Shares => false,
+        Workload::Transactions | Workload::Shares | Workload::Archive => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -4,6 +4,7 @@
 #![deny(unsafe_code)]
 
 mod administrator;
+mod archiving;
 mod archivist;
 mod checker;
 mod clock;
@@ -21,6 +22,7 @@ mod lookout;
 mod mutants;
 mod nemesis;
 mod net;
+mod objects;
 mod operator;
 mod panics;
 mod plan;

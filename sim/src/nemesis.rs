@@ -48,6 +48,10 @@ const UPGRADING_SALT: u64 = 0x7570_6772;
 const COORDINATING: f64 = 0.5;
 const COORDINATING_SALT: u64 = 0x636f_6f72;
 
+/// The share of runs with an archive in which its archiver is cut off.
+const ARCHIVING: f64 = 0.4;
+const ARCHIVING_SALT: u64 = 0x6172_6368;
+
 const REKEYING_SALT: u64 = 0x7265_6b65;
 const SKEWING_SALT: u64 = 0x736b_6577;
 
@@ -130,6 +134,7 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
         &scenarios::OPERATING,
         &scenarios::QUEUES,
         &scenarios::COORDINATORS,
+        &scenarios::ARCHIVERS,
         &scenarios::UPGRADING,
         &scenarios::REKEYING,
         &scenarios::SKEWING,
@@ -141,6 +146,7 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let is_closed = workloads.contains(&Workload::Logins);
     let is_skewed = skews_a_clock(seed, &workloads);
     let has_transactions = workloads.contains(&Workload::Transactions);
+    let has_archive = workloads.contains(&Workload::Archive);
     let setup = Setup { workloads, ..Setup::default() };
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
@@ -179,6 +185,10 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ COORDINATING_SALT);
     if !damaged && has_transactions && rng.random_bool(COORDINATING) {
         play(&scenarios::COORDINATORS, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
+    }
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ ARCHIVING_SALT);
+    if !damaged && !is_closed && has_archive && rng.random_bool(ARCHIVING) {
+        play(&scenarios::ARCHIVERS, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
     // An older release stores no users.

@@ -147,7 +147,7 @@ pub async fn run(
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
             Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
-            Workload::Backups | Workload::Deposed | Workload::Grants => {}
+            Workload::Backups | Workload::Deposed | Workload::Grants | Workload::Archive => {}
         }
     }
     while let Some(ended) = tasks.join_next().await {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::administrator::Administrator;
+use crate::archiving::{ArchiveOperator, Scene};
 use crate::archivist::Archivist;
 use crate::checker::backup_restores::RESTORED;
 use crate::checker::each_tick::EachTick;
@@ -25,6 +26,7 @@ use crate::history::History;
 use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
+use crate::objects::SimObjects;
 use crate::operator::{RoomCall, RoomCalls};
 use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, set_heal_time};
 use crate::probe::Probe;
@@ -72,6 +74,8 @@ pub struct World {
     next_order: Duration,
     /// The release that an upgrade starts from.
     older: Formats,
+    /// Set in a run with the workload `archive`.
+    archive: Option<ArchiveOperator>,
 }
 
 /// Runs the world of `seed` with the faults of `schedule`, writes it into `history` and checks it.
@@ -108,6 +112,7 @@ impl World {
             2 => Formats::RELEASE_0_1,
             _ => Formats::BASELINE,
         };
+        let objects = schedule.has(Workload::Archive).then(|| SimObjects::new(seed));
         let mut world = Self {
             sim,
             machines,
@@ -119,9 +124,13 @@ impl World {
             excuses: Excuses::default(),
             next_order: heal_time(),
             older,
+            archive: objects.clone().map(|objects| ArchiveOperator::new(seed, schedule, objects)),
         };
         for machine in &mut world.machines {
             machine.has_nats = schedule.has(Workload::Nats);
+            if let Some(objects) = &objects {
+                machine.archive_to(objects);
+            }
             if has_secret(seed) || schedule.has(Workload::Logins) {
                 machine.rekey(SECRETS[0]);
             }
@@ -189,9 +198,13 @@ impl World {
             if let Some(archivist) = &mut archivist {
                 archivist.act(self.now(), &views, &self.disks, probe.committed(), &mut self.history.borrow_mut());
             }
+            let scene = Scene { at: self.now(), views: &views, disks: &self.disks, log: probe.committed() };
+            if let Some(archive) = &mut self.archive {
+                archive.act(&scene, &mut self.history.borrow_mut());
+            }
             match stepped {
                 Ok(_) if fail_fast && !self.history.borrow().violations.is_empty() => break,
-                Ok(true) if lookout.waits(self.now()) => {}
+                Ok(true) if lookout.waits(self.now()) || self.archive.as_ref().is_some_and(ArchiveOperator::waits) => {}
                 Ok(true) => {
                     probe.finish(self.now(), &views, &self.disks, &mut self.history.borrow_mut());
                     break;

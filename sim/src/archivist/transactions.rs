@@ -35,7 +35,7 @@ impl RestoredTransactions {
             let (topic, _) = image.partition_of_group(copy.group)?;
             TRANSACTION_TOPICS.into_iter().find(|name| topic.name == *name)
         });
-        if let Some(topic) = topic.filter(|_| copy.source.is_whole) {
+        if let Some(topic) = topic.filter(|_| copy.source.is_whole()) {
             self.logs.insert(topic, copy.bytes);
         }
     }
@@ -46,7 +46,7 @@ impl RestoredTransactions {
             let words = format!("the transaction of {id} stays open in a restored shard: {:?}", copy.source);
             history.groups.transactions.strays.push(words);
         }
-        if copy.source.is_whole {
+        if copy.source.is_whole() {
             self.shards.push(shard);
         }
     }

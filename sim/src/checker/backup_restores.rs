@@ -22,15 +22,32 @@ use crate::cluster::View;
 use crate::disk::Disks;
 use crate::history::History;
 
-/// The name under which a run counts the copies that it has checked.
+/// The name under which a run counts the copies of backups that it has checked.
 pub const RESTORED: &str = "copies restored";
 
 /// What a backup holds of one Raft group.
 pub struct GroupCopy {
     pub group: GroupId,
-    pub source: ChosenReplica,
+    pub source: CopySource,
     /// The encoded frames.
     pub bytes: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum CopySource {
+    Replica(ChosenReplica),
+    /// A point of the archive, which does not tell whose replica it has.
+    Point {
+        is_whole: bool,
+    },
+}
+
+impl CopySource {
+    pub fn is_whole(self) -> bool {
+        match self {
+            Self::Replica(ChosenReplica { is_whole, .. }) | Self::Point { is_whole } => is_whole,
+        }
+    }
 }
 
 /// What one backup must hold.
@@ -64,6 +81,11 @@ impl BackupRestores {
         Self { groups }
     }
 
+    /// The groups in which a leader had acknowledged something.
+    pub fn served(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.iter().filter(|(_, expected)| expected.acknowledged > 0).map(|(group, _)| *group)
+    }
+
     /// Restores `copy` on an empty disk, and checks the result. Returns the restored machine of a shard.
     pub fn restore(
         &self,
@@ -75,8 +97,13 @@ impl BackupRestores {
         let GroupCopy { group, source, .. } = *copy;
         // The group is younger than the backup.
         let expected = self.groups.get(&group)?;
-        let synced = expected.synced.get(&source.node).copied().unwrap_or(0);
-        let due = if source.is_whole { expected.acknowledged } else { synced };
+        let due = match source {
+            CopySource::Replica(replica) if replica.is_whole => expected.acknowledged,
+            CopySource::Replica(replica) => expected.synced.get(&replica.node).copied().unwrap_or(0),
+            // A round may begin while a group has no leader, and all that it then joins must be committed too.
+            CopySource::Point { is_whole: true } => expected.acknowledged.max(last_index(&copy.bytes)),
+            CopySource::Point { is_whole: false } => 0,
+        };
 
         let disk = SimDisk::new(0);
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -90,12 +117,18 @@ impl BackupRestores {
             Ok(_) => first_changed(&disk, group, due, log).map(|index| format!("has another entry {index}")),
         };
 
-        history.count(RESTORED);
+        if matches!(source, CopySource::Replica(_)) {
+            history.count(RESTORED);
+        }
         if let Some(fault) = fault {
             history.violate(at, format!("S18 BackupRestores: the copy of group {group} {fault}: {source:?}"));
         }
         started.ok()?.shard
     }
+}
+
+fn last_index(mut bytes: &[u8]) -> u64 {
+    std::iter::from_fn(|| Frame::read(&mut bytes).ok().flatten()).last().map_or(0, |frame| frame.index)
 }
 
 /// The last committed entry that the disk of a replica holds durably.

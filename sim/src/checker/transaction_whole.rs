@@ -12,7 +12,7 @@ pub fn check(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     for (reader, reading) in &transactions.readings {
         let as_of = match reader {
-            Reader::Backup(began) => *began,
+            Reader::Backup(began) | Reader::Point { began, .. } => *began,
             _ if transactions.have_ended => Duration::MAX,
             _ => continue,
         };

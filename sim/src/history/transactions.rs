@@ -57,6 +57,8 @@ pub enum Reader {
     Cursor,
     /// The restored backup that began at this time.
     Backup(Duration),
+    /// A restored point of the archive, which shows the cluster at `began` or later.
+    Point { began: Duration, stored: Duration },
 }
 
 #[derive(Default)]
@@ -89,7 +91,7 @@ impl Reader {
     pub fn topics(self) -> &'static [&'static str] {
         match self {
             Self::Follower => &[ORDERS, BALANCES, RECEIPTS],
-            Self::Replay | Self::Backup(_) => &TRANSACTION_TOPICS,
+            Self::Replay | Self::Backup(_) | Self::Point { .. } => &TRANSACTION_TOPICS,
             Self::Queue => &[SHIPMENTS],
             Self::Cursor => &[ORDERS],
         }

@@ -4,6 +4,7 @@
 use model::planted::Bug;
 
 use super::kept::KeptRun;
+use crate::archiving;
 use crate::draw::Workload::{self, *};
 use crate::draw::Workloads;
 use crate::nemesis;
@@ -42,6 +43,7 @@ const NEW_LEADERS: Lane = &["queues lose their leaders"];
 const SLOW_LINKS: Lane = &["a link is slow and lossy"];
 const MOVES: Lane = &["replicas are moved about"];
 const OPERATIONS: Lane = &["operators work on the cluster"];
+const SPLIT_ARCHIVERS: Lane = &["the archiver is cut off"];
 const UPGRADE: Lane = &["nodes are upgraded"];
 
 struct Recipe {
@@ -63,6 +65,8 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
         Schedule::fork()
     } else if bug == Bug::OldAnswerConfirms {
         focus::late_answers(seed, workloads)
+    } else if bug == Bug::PointBuildsOnUnapplied {
+        focus::overruled_archiver(seed, workloads)
     } else if bug == Bug::LateBatchOpens && attempts.is_multiple_of(2) {
         focus::lossy_links(workloads)
     } else if (attempts + 1).is_multiple_of(USUAL_EVERY) || (lanes.is_empty() && attempts >= USUAL_EVERY) {
@@ -73,7 +77,7 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     KeptRun { bug, seed, schedule }
 }
 
-/// Whether `seed` picks the kind of queue, stream, transaction or share group that the bug needs.
+/// Whether `seed` picks the kind of queue, stream, transaction, share group or archive that the bug needs.
 fn can_show(bug: Bug, seed: u64) -> bool {
     let mut kinds = queues::kinds_of(seed).into_iter();
     match bug {
@@ -89,6 +93,8 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
         Bug::OpenRecordMissing | Bug::LateEndRuns => transactions::favourite_of(seed) == Ending::Commit,
         Bug::AnybodyAcknowledges | Bug::DismissAccepts | Bug::RecallCounts => !shares::is_ordered(seed),
+        Bug::LastGenerationPruned => archiving::prunes(seed),
+        Bug::GapJoined | Bug::PointBuildsOnUnapplied => !archiving::prunes(seed),
         _ => true,
     }
 }
@@ -142,6 +148,8 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
         StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
         ForkUnnoticed => Recipe::new(&[], &[]),
+        PointBeforePack | LastGenerationPruned | PointBuildsOnUnapplied => Recipe::new(&[Log, Archive], &[]),
+        GapJoined => Recipe::new(&[Log, Table, Archive], &[SPLIT_ARCHIVERS]),
         _ => return None,
     };
     Some(recipe)

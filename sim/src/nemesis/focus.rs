@@ -54,6 +54,25 @@ pub fn late_answers(seed: u64, workloads: Workloads) -> Schedule {
     Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
 }
 
+/// A schedule in which the archiver is isolated, and stores a partial point with entries that new leaders overrule.
+/// Their nodes die before they have archived much, so that the next points follow the partial one.
+pub fn overruled_archiver(seed: u64, workloads: Workloads) -> Schedule {
+    let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
+    let cut_ms = BEGIN_MS + rng.random_range(PAUSE_MS);
+    let kill_ms = cut_ms + rng.random_range(1_400..2_200);
+    let heal_ms = cut_ms + 7_000;
+
+    let scenario = "the archiver is left alone";
+    let act = |at_ms, fault| Act { scenario: scenario.to_owned(), at_ms, until_ms: Some(heal_ms), fault };
+    let mut acts = Vec::new();
+    for node in 2..=NODES {
+        acts.push(act(cut_ms, Fault::Cut { from: 1, to: node }));
+        acts.push(act(cut_ms, Fault::Cut { from: node, to: 1 }));
+        acts.push(act(kill_ms, Fault::Kill { node }));
+    }
+    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), fork: false }, ..Schedule::new(acts) }
+}
+
 /// A schedule in which all links lose packets, so that the messages of one connection overtake those of another.
 pub fn lossy_links(workloads: Workloads) -> Schedule {
     let mut acts = Vec::new();

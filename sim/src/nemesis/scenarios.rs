@@ -99,6 +99,9 @@ pub const QUEUES: Scenario = Scenario { name: "queues lose their leaders", cases
 pub const COORDINATORS: Scenario =
     Scenario { name: "transactions lose their coordinators", cases: &[9, 16, 33], play: coordinators };
 
+/// A second node archives beside the first, whose clock may jump, whatever else happens.
+pub const ARCHIVERS: Scenario = Scenario { name: "the archiver is cut off", cases: &[1, 4, 27], play: archivers };
+
 /// One clock is fast or slow by less than a minute while leaders change, whatever else happens.
 pub const SKEWING: Scenario = Scenario { name: "a clock is skewed", cases: &[27, 29, 33], play: skew };
 
@@ -453,6 +456,22 @@ fn queues(stage: &mut Stage<'_>) {
             _ => stage.once(at, Fault::HalfOpen { node }),
         }
         at += stage.rng.random_range(50..1_500);
+    }
+}
+
+/// Node 1 archives, and node 2 does so too while it does not hear node 1. Each waits 6 s for a node that a third hears.
+fn archivers(stage: &mut Stage<'_>) {
+    let from = stage.rng.random_range(stage.from_ms..stage.from_ms.midpoint(stage.until_ms));
+    let until = from + stage.rng.random_range(5_000..11_000);
+    stage.cut_pair(1, 2, from, until);
+    if stage.rng.random_bool(0.5) {
+        stage.cut_pair(1, 3, from, until);
+    }
+
+    if stage.rng.random_bool(0.5) {
+        let at = stage.rng.random_range(from..until);
+        let by_ms = if stage.rng.random_bool(0.5) { HOUR_MS } else { -HOUR_MS };
+        stage.once(at, Fault::ClockJump { node: 1, by_ms });
     }
 }
 
