@@ -3,9 +3,10 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io::Cursor;
+use std::time::Duration;
 
 use model::GroupId;
-use node::access::Permit;
+use node::access::{Caller, Permit};
 use node::backup::{Copied, CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
 use node::rooms::Rooms;
 use raft::backup::Replay;
@@ -45,13 +46,17 @@ impl Sink for Memory {
 }
 
 impl Memory {
+    async fn attempt(&mut self, rooms: &Rooms) -> Result<Copied, CopyError<Infallible>> {
+        self.pieces.clear();
+        let on_event = |_: CopyEvent| {};
+        let options = CopyOptions { is_partial: true, on_event: &on_event, interrupted: Box::pin(pending::<()>()) };
+        copy_cluster(&rooms.backups, self, options).await
+    }
+
     async fn copy(&mut self, rooms: &Rooms) -> Result<Copied, CopyError<Infallible>> {
         let deadline = Instant::now() + PATIENCE;
         let copied = loop {
-            self.pieces.clear();
-            let on_event = |_: CopyEvent| {};
-            let options = CopyOptions { is_partial: true, on_event: &on_event, interrupted: Box::pin(pending::<()>()) };
-            match copy_cluster(&rooms.backups, &mut *self, options).await {
+            match self.attempt(rooms).await {
                 // A busy machine may miss the short pause.
                 Err(CopyError::Pause { .. }) if Instant::now() < deadline => sleep(PATIENCE / 100).await,
                 copied => break copied?,
@@ -173,5 +178,26 @@ async fn a_sink_that_hangs_keeps_only_the_log_that_it_waits_for_and_only_until_a
     all[0].check_free_space();
     assert!(matches!(timeout(PATIENCE, sink.copy(all[0])).await, Ok(Err(CopyError::Stopped(_)))));
     assert_eq!(pinned(), [0, 0, 0]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_slow_to_pause_gets_the_time_that_it_needs() {
+    let world = World::new(1, 1);
+    let node = world.found().await.remove(0);
+    let rooms = node.rooms();
+    let mut sink = Memory::default();
+    sink.copy(rooms).await.unwrap();
+
+    // The pause of another backup delays that of the copy, as thousands of replicas would.
+    for id in 1.. {
+        rooms.backups.pause(&Caller::owner(), id).await.unwrap();
+        let delay = async {
+            sleep(Duration::from_millis(700)).await;
+            rooms.backups.end(id);
+        };
+        let (Err(error), ()) = tokio::join!(sink.attempt(rooms), delay) else { break };
+        assert!(id < 5, "{error}");
+    }
     node.stop().await;
 }

@@ -107,7 +107,8 @@ impl Survey<'_> {
             let error: CopyError<E> = match planned {
                 Ok(plan) if plan.opening > 0 && !is_last => {
                     // Thousands of replicas take a minute to open, so a pause that finds progress does not count.
-                    if plan.opening < opening {
+                    // A node does not wait so long, since its next copy comes by itself.
+                    if plan.opening < opening && look.own.is_none() {
                         opening = plan.opening;
                         last_attempt += 1;
                     }

@@ -2,6 +2,7 @@
 //! Invariants: a failed pause is not repeated, and a log is kept only until it is copied or a disk runs low.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
-use super::source::{BackupError, Backups, KEEP_INTERVAL};
+use super::source::{BackupError, Backups, KEEP_INTERVAL, PAUSE_MAX};
 use crate::access::Caller;
 use crate::base::AskError;
 use crate::cluster::Cluster;
@@ -22,8 +23,10 @@ use crate::peer::questions::Answered;
 use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{EndBackup, PauseForBackup, ReadCut, ReleaseCuts, ResumeForBackup, StandIn};
 
-/// Clients meet this pause every minute, so it is shorter than that of a backup.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Clients meet this pause every minute, so one that fails ends sooner than a backup's where the cluster's size allows.
+const PAUSE_LIMIT_MIN: Duration = Duration::from_millis(500);
+/// A pause may take so many times as long as the one before it.
+const PAUSE_GROWTH: u32 = 4;
 /// Only a pause that has met an election or a new group is repeated.
 const PAUSES_MAX: u32 = 3;
 /// A silent node counts as down within this time, unless others still hear it.
@@ -79,7 +82,12 @@ impl Backups {
             }
         }
 
-        let session = Box::new(PeerSession { cluster: cluster.clone(), id: rand::random(), begun: Mutex::default() });
+        let session = Box::new(PeerSession {
+            cluster: cluster.clone(),
+            id: rand::random(),
+            pause_limit: self.pause_limit.clone(),
+            begun: Mutex::default(),
+        });
         let own = Some(cluster.node_id());
         Look { cluster_id: cluster.cluster_id(), nodes, own, silent: String::new(), obstacles, session }
     }
@@ -88,13 +96,13 @@ impl Backups {
     pub(crate) async fn answer(&self, id: u64, step: BackupStep) -> Result<Answered, RemoteError> {
         let caller = Caller::owner();
         let refusal = |error: BackupError| match error {
-            BackupError::TooSlow => RemoteError::failed(format!("the nodes did not all pause within {PAUSE_MAX:?}")),
+            BackupError::TooSlow => RemoteError::failed("the nodes did not all pause in time"),
             other => RemoteError::failed(other),
         };
 
         let answer = match step {
-            BackupStep::Pause => {
-                self.pause_within(&caller, id, PAUSE_MAX).await.map_err(refusal)?;
+            BackupStep::Pause { limit_ms } => {
+                self.pause_within(&caller, id, Duration::from_millis(limit_ms)).await.map_err(refusal)?;
                 BackupAnswer::Done
             }
             BackupStep::Resume => BackupAnswer::Cut(self.resume_quietly(id).await.map_err(refusal)?),
@@ -124,6 +132,7 @@ impl Backups {
 struct PeerSession {
     cluster: Cluster,
     id: u64,
+    pause_limit: Arc<Mutex<Duration>>,
     /// The nodes that were asked to pause, and not yet to end.
     begun: Mutex<BTreeSet<NodeId>>,
 }
@@ -139,7 +148,14 @@ impl PeerSession {
 impl Session for PeerSession {
     fn pause(&self, node: NodeId) -> NodeReply<'_, ()> {
         self.begun.lock().insert(node);
-        self.cluster.ask(node, PauseForBackup { id: self.id }).map_err(move |error| failed_pause(node, error)).boxed()
+        let request = PauseForBackup { id: self.id, limit_ms: self.pause_limit.lock().as_millis() as u64 };
+        let began = Instant::now();
+        Box::pin(async move {
+            let paused = self.cluster.ask(node, request).await;
+            // The slowest node answers last, and so sets the limit of the next pause.
+            *self.pause_limit.lock() = (began.elapsed() * PAUSE_GROWTH).clamp(PAUSE_LIMIT_MIN, PAUSE_MAX);
+            paused.map_err(|error| failed_pause(node, error))
+        })
     }
 
     fn resume(&self, node: NodeId) -> NodeReply<'_, NodeCut> {

@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
 
 /// Clients get no acknowledgement during a pause.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Retention frees no space while cuts exist.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How often a caller shows each node that the backup goes on.
@@ -85,11 +85,13 @@ struct Paused {
 pub struct Backups {
     pub(super) cluster: Cluster,
     running: Arc<Mutex<BTreeMap<u64, Backup>>>,
+    /// Of the next pause that this node asks of its peers.
+    pub(super) pause_limit: Arc<Mutex<Duration>>,
 }
 
 impl Backups {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        Self { cluster, running: Arc::default() }
+        Self { cluster, running: Arc::default(), pause_limit: Arc::new(Mutex::new(PAUSE_MAX)) }
     }
 
     /// Begins a backup. The caller pauses every node before it resumes any, so all cuts show the same moment.
@@ -102,7 +104,7 @@ impl Backups {
 
     pub(super) async fn pause_within(&self, caller: &Caller, id: u64, limit: Duration) -> Result<(), BackupError> {
         let has_secrets = self.cluster.access().allows(caller, RequiredAccess::SEE_SECURITY).is_ok();
-        let expires = Instant::now() + limit;
+        let expires = Instant::now() + limit.min(PAUSE_MAX);
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
         let running = self.cluster.rafts();

@@ -15,7 +15,7 @@ const INDEXES: Indexes = Indexes { first: 5, last: 300 };
 fn steps() {
     check("18/backup-steps", |golden| {
         variants!(golden, BackupStep {
-            Pause: BackupStep::Pause;
+            Pause: BackupStep::Pause { limit_ms: 500 };
             Resume: BackupStep::Resume;
             StandIn: BackupStep::StandIn { group: GROUP, wanted: INDEXES };
             Read: BackupStep::Read { group: GROUP, from: 300 };

@@ -69,7 +69,7 @@ fn questions() {
             Archiver: Question::Archiver(Named(ArchiveQuestion::State)),
                 Question::Archiver(Named(ArchiveQuestion::Probe { is_first: true })),
                 Question::Archiver(Named(ArchiveQuestion::BeginRound));
-            Backup: Question::Backup(1 << 40, Named(BackupStep::Pause));
+            Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
         });
     });
 }

@@ -15,7 +15,7 @@ pub const GROUPS_PER_QUESTION: usize = 4_096;
 /// The methods of the same names in the room `backup` say what each step does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupStep {
-    Pause,
+    Pause { limit_ms: u64 },
     Resume,
     StandIn { group: GroupId, wanted: Indexes },
     Read { group: GroupId, from: u64 },

@@ -153,8 +153,8 @@ requests! {
 
 // Backups. A step leaves nothing behind that outlasts its backup, so a lost response leaves nothing in doubt.
 requests! {
-    PauseForBackup { id: u64 } -> (), Reads within 1_000 ms {
-        Question::Backup(id, Named(BackupStep::Pause));
+    PauseForBackup { id: u64, limit_ms: u64 } -> (), Reads within 2_500 ms {
+        Question::Backup(id, Named(BackupStep::Pause { limit_ms }));
         Answered::Backup(Report(BackupAnswer::Done)) => ()
     }
     ResumeForBackup { id: u64 } -> NodeCut, Reads within 5_000 ms {
