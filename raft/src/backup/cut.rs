@@ -93,9 +93,11 @@ impl Cut {
         (Self { group: group.clone(), last: last.index, log_end, digest, hides_security: false, content }, pause)
     }
 
-    /// Leaves the users, the rules, the CA and the switches out of the controller's frames.
+    /// Leaves the users, the rules, the CA and the switches out of the controller's frames. The digest goes too,
+    /// since it is a checksum of them.
     pub fn hide_security(&mut self) {
         self.hides_security = true;
+        self.digest = None;
     }
 
     /// Cuts a partition's log at an entry of the past, which needs no pause: applied entries are the same on every

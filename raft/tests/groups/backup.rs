@@ -68,9 +68,13 @@ async fn the_last_replica_gives_what_its_leader_had_confirmed() {
         let confirmed = frames(&of_leader, of_leader.indexes()).await;
         cluster.crash(leader, 0).await;
 
-        let cut = cut_of(&cluster.restart(survivor).await).await;
+        let mut cut = cut_of(&cluster.restart(survivor).await).await;
         assert!(*cut.indexes().end() < index, "{kind:?}: the survivor has applied the entry");
         assert_eq!(frames(&cut, cut.log_end().unwrap().indexes).await, confirmed, "{kind:?}");
+
+        assert!(cut.digest().is_some());
+        cut.hide_security();
+        assert_eq!(cut.digest(), None, "{kind:?}: the digest tells of what is hidden");
     }
 }
 
