@@ -23,7 +23,7 @@ pub use copy::retried;
 pub use expired::ExpiredRecords;
 pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
 pub use nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
-pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent, OnEvent};
+pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent};
 pub use restore::{NewCluster, RestoreOptions};
 pub use sink::{FolderSink, Held, Piece, Sink};
 pub use source::{BackupError, Backups, KEEP_INTERVAL};

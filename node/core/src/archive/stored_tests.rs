@@ -11,7 +11,7 @@ use model::GroupId;
 
 use super::names::Name;
 use super::{Archive, Chain, FormatError, Listing, PointName};
-use crate::backup::{Copied, CopiedGroup, Held, Indexes, LeftOut, Piece, Sink};
+use crate::backup::{Copied, CopiedGroup, Held, LeftOut, Piece, Sink};
 use crate::seams::{MemoryStore, ObjectStore};
 
 const CLUSTER: &str = "cluster";
@@ -20,7 +20,7 @@ const B: GroupId = GroupId(1025);
 
 fn adds(group: GroupId, frames: impl AsRef<[u8]>) -> Piece {
     let frames = frames.as_ref().to_vec().into();
-    Piece { group, indexes: Indexes { first: 0, last: 0 }, frames, replaces: false, is_lasting: true }
+    Piece { group, frames, replaces: false, is_lasting: true }
 }
 
 fn replaces(group: GroupId, frames: impl AsRef<[u8]>) -> Piece {

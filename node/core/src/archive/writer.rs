@@ -48,7 +48,7 @@ impl Sink for PointWriter {
     }
 
     async fn write(&mut self, piece: backup::Piece) -> Result<(), FormatError> {
-        let backup::Piece { group, frames, replaces, is_lasting, .. } = piece;
+        let backup::Piece { group, frames, replaces, is_lasting } = piece;
         let mut pieces = Vec::new();
         for part in frames.chunks(PIECE_BYTES_MAX) {
             pieces.push(self.append(group, part).await?);

@@ -135,9 +135,8 @@ impl<'a> Transfer<'a> {
     /// Takes what the replica has given for [`Self::next_index`].
     pub fn check(&mut self, frames: Bytes) -> Result<Piece, BadPiece> {
         let source = self.source;
-        let first = self.next;
         if frames.is_empty() {
-            return Err(BadPiece::Empty(first));
+            return Err(BadPiece::Empty(self.next));
         }
 
         let mut rest = &frames[..];
@@ -162,8 +161,7 @@ impl<'a> Transfer<'a> {
         }
 
         let replaces = std::mem::take(&mut self.replaces);
-        let indexes = Indexes { first, last };
-        Ok(Piece { group: source.group, indexes, frames, replaces, is_lasting: lasting.is_some() })
+        Ok(Piece { group: source.group, frames, replaces, is_lasting: lasting.is_some() })
     }
 }
 

@@ -8,7 +8,6 @@ use model::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::folder::{BackupFile, BackupFolder, Error, PartWriter};
-use crate::peer::backups::Indexes;
 
 /// How far a sink holds a group. It counts applied entries only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +21,6 @@ pub struct Held {
 #[derive(Clone, Debug)]
 pub struct Piece {
     pub group: GroupId,
-    pub indexes: Indexes,
     pub frames: Bytes,
     /// The group begins anew with this piece. Otherwise the piece follows what the sink has of the group.
     pub replaces: bool,
