@@ -141,7 +141,7 @@ impl Archive {
                 let read = read?;
                 chain.check_link(&read)?;
                 if checks_packs {
-                    (0..read.point.packs.len()).try_for_each(|number| read.pack(generation, number).map(drop))?;
+                    self.check_packs(generation, &read).await?;
                 }
                 chain.advance(read.name, read.sha256, read.point);
                 done += 1;
@@ -149,6 +149,16 @@ impl Archive {
             }
         }
         Ok(chain)
+    }
+
+    async fn check_packs(&self, generation: &Generation, read: &ReadPoint<'_>) -> Result<(), FormatError> {
+        for number in 0..read.point.packs.len() {
+            let pack = read.pack(generation, number)?;
+            if !generation.objects.contains_key(&pack) {
+                self.get(&pack, 0..1).await?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn read_points<'a>(
@@ -165,7 +175,7 @@ impl Archive {
 
     async fn read_point<'a>(&self, generation: &Generation, name: &'a PointName) -> Result<ReadPoint<'a>, FormatError> {
         let object = name.to_string();
-        let length = listed_bytes(generation, &object)?;
+        let length = generation.objects.get(&object).ok_or_else(|| FormatError::damaged(name, MISSING))?.bytes;
         if length == 0 || length > POINT_BYTES_MAX as u64 {
             return Err(FormatError::damaged(name, CHANGED));
         }
@@ -176,10 +186,11 @@ impl Archive {
 }
 
 impl ReadPoint<'_> {
-    /// The name of one of the point's packs, if it is listed with its size.
+    /// The name of one of the point's packs, unless it is listed with another size. Only a read tells that it is
+    /// missing: a listing beside a running archiver may show a point without the pack that came just before it.
     pub fn pack(&self, generation: &Generation, number: usize) -> Result<String, FormatError> {
         let name = generation.name.pack(self.name.id, number);
-        if self.point.packs.get(number) != Some(&listed_bytes(generation, &name)?) {
+        if generation.objects.get(&name).is_some_and(|listed| self.point.packs.get(number) != Some(&listed.bytes)) {
             return Err(FormatError::damaged(&name, CHANGED));
         }
         Ok(name)
@@ -189,8 +200,4 @@ impl ReadPoint<'_> {
 pub(super) fn generation_of<'a>(listing: &'a Listing, point: &PointName) -> Result<&'a Generation, FormatError> {
     let generation = listing.generations.iter().find(|generation| generation.name == point.generation);
     generation.ok_or_else(|| FormatError::damaged(point, MISSING))
-}
-
-fn listed_bytes(generation: &Generation, name: &str) -> Result<u64, FormatError> {
-    generation.objects.get(name).map(|object| object.bytes).ok_or_else(|| FormatError::damaged(name, MISSING))
 }

@@ -22,6 +22,9 @@ pub enum FormatError {
     /// `fetch` and `verify` look for the newest `intact` point.
     #[error("the archive is damaged: {object} {fault}{}", advice(.intact.as_deref()))]
     Damaged { object: String, fault: String, intact: Option<Box<PointName>> },
+    /// Every object is as it was written, so hashes cannot tell which earlier point would do.
+    #[error("the point's copy of {name} cannot be replayed: {error}")]
+    Unreplayable { name: String, error: std::io::Error },
     #[error("a newer Flotilla wrote {object}, in format {format}: read it with that version or a later one")]
     Newer { object: String, format: u8 },
     #[error("the cluster is too large for one point of an archive")]

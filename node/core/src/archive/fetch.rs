@@ -60,6 +60,9 @@ impl Archive {
         progress: OnProgress<'_>,
     ) -> Result<Manifest, FormatError> {
         let Err(FormatError::Damaged { object, fault, .. }) = result else { return result };
+        let is_earlier = |point: &PointName| {
+            point.time_ms <= wanted.time_ms || (point.generation == wanted.generation && point.number < wanted.number)
+        };
         let mut broken = BTreeSet::from([wanted.id]);
         let mut culprit = object.clone();
         let intact = loop {
@@ -70,8 +73,7 @@ impl Archive {
                 }
             }
 
-            let newest = listing
-                .newest(&|point| !broken.contains(&point.id) && !point.is_partial && point.time_ms <= wanted.time_ms);
+            let newest = listing.newest(&|point| !broken.contains(&point.id) && !point.is_partial && is_earlier(point));
             let Some(point) = newest else { break None };
             match self.read_back(listing, point, &mut |_, _| Ok(()), progress).await {
                 Ok(_) => break Some(Box::new(point.clone())),
@@ -160,10 +162,8 @@ impl OpenPoint<'_> {
     async fn replay(&self) -> Result<Manifest, FormatError> {
         let image = self.image().await?;
         let mut copies: BTreeMap<GroupId, Replayed> = BTreeMap::new();
-        let invalid = |group: GroupId, error: io::Error| {
-            let fault = format!("has a copy of {} that cannot be replayed: {error}", self.chain.groups[&group].name);
-            FormatError::damaged(self.name, &fault)
-        };
+        let invalid =
+            |group: GroupId, error| FormatError::Unreplayable { name: self.chain.groups[&group].name.clone(), error };
         let mut take = |group: GroupId, frames: &[u8]| -> Result<(), FormatError> {
             let Some((topic, _)) = image.partition_of_group(group) else { return Ok(()) };
             let copy = copies.entry(group).or_default();

@@ -82,10 +82,13 @@ impl Listing {
         self.generations.iter().flat_map(|generation| &generation.points)
     }
 
-    /// The newest point at or before `at_ms`. Passes over partial points unless it `takes_partial`.
+    /// The point of exactly `at_ms`, so that each can be had after a clock was set back, or else the newest before it.
+    /// Passes over partial points unless it `takes_partial`.
     pub fn choose(&self, at_ms: Option<i64>, takes_partial: bool) -> Result<&PointName, ChoiceError> {
         let is_in_time = |point: &PointName| at_ms.is_none_or(|at_ms| point.time_ms <= at_ms);
-        if let Some(point) = self.newest(&|point| is_in_time(point) && (takes_partial || !point.is_partial)) {
+        let fits = |point: &PointName| is_in_time(point) && (takes_partial || !point.is_partial);
+        let exact = self.newest(&|point| fits(point) && at_ms == Some(point.time_ms));
+        if let Some(point) = exact.or_else(|| self.newest(&fits)) {
             return Ok(point);
         }
         Err(match self.points().min_by_key(|point| point.time_ms) {
@@ -95,9 +98,11 @@ impl Listing {
         })
     }
 
-    /// The newest of the points that `is_wanted`. A generation follows all points with a lower number than its own.
+    /// The newest of the points that `is_wanted`. From its second point on, a generation follows all points with a
+    /// lower number than its own. Its first point does not, since the old generation goes on while that is copied.
     pub(super) fn newest(&self, is_wanted: &dyn Fn(&PointName) -> bool) -> Option<&PointName> {
-        let floor = self.points().filter(|point| is_wanted(point)).map(|point| point.generation.number).max()?;
+        let later = self.points().filter(|point| point.parent != 0 && is_wanted(point));
+        let floor = later.map(|point| point.generation.number).max().unwrap_or(0);
         let mut followed = BTreeSet::new();
         let mut tips = Vec::new();
         for point in self.points().rev().filter(|point| point.number >= floor) {

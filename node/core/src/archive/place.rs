@@ -12,7 +12,7 @@ use super::names::escape;
 use crate::seams::{ObjectError, ObjectStore};
 
 /// Shared by all clusters of a place, so that a restored cluster goes on there. Readers do not need it.
-const MARKER: &str = "flotilla-archive.txt";
+pub(super) const MARKER: &str = "flotilla-archive.txt";
 const MARKER_TEXT: &str = "Flotilla keeps an archive here. `flotilla archive ls` lists it.\n";
 
 /// Cheap to clone.
@@ -36,8 +36,6 @@ pub enum Step {
     Points,
     /// Counts the bytes of frames as they are read.
     Frames,
-    /// Counts objects as they are deleted.
-    Deletions,
 }
 
 pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Sync);
@@ -73,7 +71,8 @@ impl Archive {
 
     /// For a reader: the listing of the named cluster, or else of the only one that has points.
     pub async fn find(&self, cluster_id: Option<&str>) -> Result<Listing, FormatError> {
-        if let Some(cluster_id) = cluster_id {
+        // An empty id would list `/`, which for a folder is the whole machine.
+        if let Some(cluster_id) = cluster_id.filter(|id| !id.is_empty()) {
             let listing = self.list(cluster_id).await?;
             if listing.points().next().is_some() {
                 return Ok(listing);

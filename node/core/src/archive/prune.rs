@@ -9,7 +9,7 @@ use model::planted::{self, Bug};
 use super::error::FormatError;
 use super::listing::{Generation, Listing};
 use super::names::PointName;
-use super::place::{Archive, OnProgress, Progress, Step};
+use super::place::Archive;
 
 /// A copy that has written nothing for a day has ended.
 const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
@@ -23,17 +23,12 @@ impl Archive {
     ///
     /// # Errors
     /// `Damaged` names an object of a later generation; what stands before that generation is kept.
-    pub async fn prune(
-        &self,
-        cluster_id: &str,
-        is_old: IsOld<'_>,
-        progress: OnProgress<'_>,
-    ) -> Result<u64, FormatError> {
+    pub async fn prune(&self, cluster_id: &str, is_old: IsOld<'_>) -> Result<u64, FormatError> {
         let mut listing = self.list(cluster_id).await?;
         let mut successor = 0;
         let mut damage = None;
         for point in successors(&listing, is_old) {
-            match self.read_back(&listing, point, &mut |_, _| Ok(()), progress).await {
+            match self.read_back(&listing, point, &mut |_, _| Ok(()), &|_| ()).await {
                 Ok(_) => {
                     successor = point.generation.number;
                     break;
@@ -49,13 +44,10 @@ impl Archive {
         }
 
         let names = plan(&listing, successor, is_old);
-        let mut done = 0;
         for name in &names {
             self.store.delete(name).await?;
-            done += 1;
-            progress(Progress { step: Step::Deletions, done, total: names.len() as u64 });
         }
-        damage.map_or(Ok(done), Err)
+        damage.map_or(Ok(names.len() as u64), Err)
     }
 }
 
@@ -97,15 +89,15 @@ fn plan(listing: &Listing, successor: u64, is_old: IsOld<'_>) -> Vec<String> {
     names
 }
 
-/// The ids of the points that have only packs, none of them recent. Only the store's clock is asked, so an archiver
-/// whose clock has jumped takes nothing from another's running copy.
+/// The ids of the points that have only packs, all written a day before the last point by the store's clock. No other
+/// object tells the time, since one from a clock that ran ahead would take the packs from every running copy.
 fn abandoned(listing: &Listing) -> BTreeSet<u64> {
     let mut last_writes: BTreeMap<u64, i64> = BTreeMap::new();
     for object in listing.generations.iter().flat_map(|generation| generation.objects.values()) {
         let last_ms = last_writes.entry(object.point).or_insert(object.written_ms);
         *last_ms = object.written_ms.max(*last_ms);
     }
-    let now_ms = last_writes.values().copied().max().unwrap_or(0);
+    let now_ms = listing.points().next_back().and_then(|last| last_writes.get(&last.id).copied()).unwrap_or(0);
 
     // A parent that is missing may be put back.
     for point in listing.points() {

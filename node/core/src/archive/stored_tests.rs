@@ -10,6 +10,7 @@ use std::sync::Arc;
 use model::GroupId;
 
 use super::names::Name;
+use super::place::MARKER;
 use super::{Archive, Chain, FormatError, Listing, PointName};
 use crate::backup::{Copied, CopiedGroup, Held, Indexes, LeftOut, Piece, Sink};
 use crate::seams::{MemoryStore, ObjectStore};
@@ -54,10 +55,12 @@ impl Place {
     }
 
     async fn names(&self) -> Vec<String> {
-        self.store.list("").await.unwrap().into_iter().map(|object| object.name).collect()
+        let names = self.store.list("").await.unwrap().into_iter().map(|object| object.name);
+        names.filter(|name| name != MARKER).collect()
     }
 
     async fn begin(&self) -> Chain {
+        self.archive.mark().await.unwrap();
         self.archive.begin(&self.list().await)
     }
 

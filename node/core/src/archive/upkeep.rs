@@ -112,7 +112,7 @@ impl Upkeep<'_> {
         let ages = &self.ages;
         let (pruned, delay) = match archive.store.delete(&format!("{PROBES}absent")).await {
             Ok(()) => {
-                let pruned = archive.prune(cluster_id, &|point| ages.is_old(point, keep_ms), &|_| ()).await;
+                let pruned = archive.prune(cluster_id, &|point| ages.is_old(point, keep_ms)).await;
                 (pruned, self.keep().min(DAY))
             }
             Err(error) => (Err(error.into()), Duration::ZERO),

@@ -76,6 +76,7 @@ impl PointWriter {
         let context = Piece::context(&self.chain.generation, self.id, group);
         let stored = blocking(|| wrap(self.archive.key.as_ref(), &context, frames))?;
         if self.pack.len() + stored.len() > PACK_BYTES_MAX {
+            self.archive.check_marker().await?;
             let (name, bytes) = self.close_pack();
             self.archive.store.put(&name, bytes).await?;
         }
@@ -180,8 +181,10 @@ impl PointWriter {
         Ok(point)
     }
 
-    /// Another archiver may have pruned the generation, which begins with its last point and ends with its first.
+    /// The place may have been unmounted during the copy, which is no damage. Or another archiver has pruned the
+    /// generation, which begins with its last point and ends with its first.
     async fn check_chain(&self) -> Result<(), FormatError> {
+        self.archive.check_marker().await?;
         if let (Some(first), Some(last)) = (&self.chain.first, &self.chain.last) {
             self.archive.get(&last.to_string(), 0..1).await?;
             self.archive.get(&first.to_string(), 0..1).await?;

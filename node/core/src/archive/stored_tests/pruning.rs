@@ -8,7 +8,7 @@ const DAY_MS: i64 = 24 * 3_600_000;
 
 /// Points before `old_ms` are old.
 async fn prune(place: &Place, old_ms: i64) -> Result<u64, FormatError> {
-    place.archive.prune(CLUSTER, &|point: &PointName| point.time_ms < old_ms, &|_| ()).await
+    place.archive.prune(CLUSTER, &|point: &PointName| point.time_ms < old_ms).await
 }
 
 async fn times(place: &Place) -> Vec<i64> {
@@ -76,6 +76,17 @@ async fn after_a_kill_at_each_deletion_every_listed_point_is_intact() {
         prune(&place, i64::MAX).await.unwrap();
         assert_eq!((times(&place).await, place.names().await.len()), (vec![6], 2), "after {deletions}");
     }
+}
+
+#[tokio::test]
+async fn an_object_from_a_clock_that_ran_ahead_takes_no_pack_from_a_running_copy() {
+    let place = Place::new();
+    place.store.set_time(1000 * DAY_MS);
+    let mut chain = place.generation(&[1]).await;
+    place.store.set_time(0);
+    place.point(&mut chain, 2, vec![adds(A, "a")]).await;
+    place.store.put(&chain.generation.pack(1, 0), "pack".into()).await.unwrap();
+    assert_eq!(prune(&place, 0).await.unwrap(), 0);
 }
 
 #[tokio::test]

@@ -113,6 +113,28 @@ async fn a_point_is_listed_only_with_its_packs() {
 }
 
 #[tokio::test]
+async fn a_place_that_is_unmounted_during_a_copy_gets_no_point_and_is_not_damaged() {
+    let place = Place::new();
+    let chains = [place.generation(&[1]).await, place.begin().await];
+    for object in place.store.list("").await.unwrap() {
+        place.store.delete(&object.name).await.unwrap();
+    }
+    for chain in chains {
+        assert!(matches!(place.copy(&chain, 2, vec![adds(A, "b")]).await, Err(FormatError::Unmarked)));
+    }
+    assert_eq!(place.store.list("").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_pack_that_the_listing_has_missed_is_no_damage() {
+    let place = Place::new();
+    let point = place.generation(&[1]).await.last.unwrap();
+    let mut listing = place.list().await;
+    listing.generations[0].objects.remove(&pack_of(&point));
+    place.archive.read_back(&listing, &point, &mut |_, _| Ok(()), &|_| ()).await.unwrap();
+}
+
+#[tokio::test]
 async fn small_points_cost_three_reads_whatever_their_groups() {
     let place = Place::new();
     let mut chain = place.begin().await;
@@ -135,7 +157,8 @@ async fn the_chain_orders_points_and_a_clock_only_branches() {
     }
     let listing = place.list().await;
     let time = |at_ms, takes_partial| listing.choose(at_ms, takes_partial).map(|point| point.time_ms);
-    assert_eq!([None, Some(9000), Some(29)].map(|at_ms| time(at_ms, false).unwrap()), [30, 30, 10]);
+    assert_eq!([None, Some(9001), Some(29)].map(|at_ms| time(at_ms, false).unwrap()), [30, 30, 10]);
+    assert_eq!(time(Some(9000), false).unwrap(), 9000, "each point is found by its own time");
     assert_eq!(time(Some(9), true).unwrap(), 5);
     assert!(matches!(time(Some(9), false), Err(ChoiceError::OnlyPartial)));
     assert!(time(Some(4), true).unwrap_err().to_string().ends_with("1970-01-01T00:00:00.005Z"));
@@ -147,10 +170,13 @@ async fn the_chain_orders_points_and_a_clock_only_branches() {
     }
     place.point(&mut chain, 40, vec![adds(A, "c")]).await;
     assert_eq!(newest().await, 40, "the longer branch has ended");
-    place.generation(&[20]).await;
+    let mut renewed = place.generation(&[41]).await;
+    place.point(&mut chain, 42, vec![adds(A, "c")]).await;
+    assert_eq!(newest().await, 42, "a point with a lower number came while the new generation was copied");
+    place.point(&mut renewed, 20, vec![adds(A, "a")]).await;
     assert_eq!(newest().await, 20, "a generation follows all that it has found");
     place.point(&mut branch, 50, vec![adds(A, "b")]).await;
-    assert_eq!(newest().await, 50, "the old generation got a point while the new one was copied");
+    assert_eq!(newest().await, 50, "another archiver goes on in the old generation");
 }
 
 #[tokio::test]
@@ -165,7 +191,7 @@ async fn a_reader_is_told_which_clusters_there_are() {
     let mut other = place.archive.begin(&place.archive.list("../ä").await.unwrap());
     assert!(place.point(&mut other, 1, vec![adds(A, "a")]).await.to_string().starts_with(".2e.2e.2f.c3.a4/"));
     assert_eq!(place.archive.find(Some("../ä")).await.unwrap().points().count(), 1);
-    for cluster_id in [None, Some("unknown")] {
+    for cluster_id in [None, Some("unknown"), Some("")] {
         let error = place.archive.find(cluster_id).await.err().unwrap();
         assert!(error.to_string().ends_with("--cluster: ../ä, cluster"), "{error}");
     }
@@ -177,7 +203,8 @@ async fn damage_is_named_with_the_newest_intact_point() {
         let place = Place::new();
         let mut chain = place.begin().await;
         let first =
-            place.point(&mut chain, 1, vec![replaces(GroupId::CONTROLLER, metadata()), replaces(A, entry(0))]).await;
+            place.point(&mut chain, 9, vec![replaces(GroupId::CONTROLLER, metadata()), replaces(A, entry(0))]).await;
+        // The clock is set back.
         let second = place.point(&mut chain, 2, vec![adds(A, entry(1))]).await;
         let last = place.point(&mut chain, 3, vec![adds(A, entry(2))]).await;
         place.archive.verify(&place.list().await, &last, &|_| ()).await.unwrap();
@@ -212,7 +239,7 @@ async fn verify_replays_frames_across_pieces_and_finds_a_gap() {
         let listing = place.list().await;
         place.archive.verify(&listing, &whole, &|_| ()).await.unwrap();
         let error = place.archive.verify(&listing, &point, &|_| ()).await.unwrap_err();
-        assert!(error.to_string().contains("cannot be replayed"), "{error}");
+        assert!(matches!(error, FormatError::Unreplayable { .. }), "{error}");
     }
 }
 

@@ -8,8 +8,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 
 use super::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
+
+/// A request to a mount that hangs keeps its thread after its deadline, and the node's other work shares the pool.
+const THREADS_MAX: usize = 16;
+static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 pub struct FolderStore {
     root: PathBuf,
@@ -34,8 +39,12 @@ impl FolderStore {
         let path = self.root.join(name);
         Box::pin(async move {
             let shown = path.display().to_string();
-            let done = tokio::task::spawn_blocking(move || work(&path)).await;
-            match done.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            let permit = THREADS.acquire().await;
+            let done = tokio::task::spawn_blocking(move || {
+                let _held = permit;
+                work(&path)
+            });
+            match done.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(found) => found.ok_or_else(|| ObjectError::Missing(name.to_owned())),
                 Err(error) => Err(ObjectError::Failed(format!("{shown}: {error}"))),
             }
@@ -79,8 +88,10 @@ impl ObjectStore for FolderStore {
     }
 }
 
-/// `depth` folders lie above the file, the store's own included.
+/// `depth` folders lie above the file, the store's own included. The folder above a new one is synced too.
 fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
+    let path = &std::path::absolute(path)?;
+    let new_folders = path.ancestors().skip(1).take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(FolderStore::UNFINISHED);
@@ -92,7 +103,7 @@ fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
         return Err(error);
     }
     fs::rename(&unfinished, path)?;
-    path.ancestors().skip(1).take(depth).try_for_each(sync)
+    path.ancestors().skip(1).take(depth.max(new_folders + 1)).try_for_each(sync)
 }
 
 fn sync(folder: &Path) -> io::Result<()> {
@@ -102,7 +113,8 @@ fn sync(folder: &Path) -> io::Result<()> {
 /// Follows no link, and passes over what is deleted meanwhile.
 fn walk(folder: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
     let mut objects = Vec::new();
-    for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
+    let entries = if_present(fs::read_dir(folder));
+    for entry in entries.map_err(|error| io::Error::other(format!("./{prefix}: {error}")))?.into_iter().flatten() {
         let entry = entry?;
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         let Some(metadata) = if_present(entry.metadata())? else { continue };
@@ -123,5 +135,26 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_that_hang_keep_few_threads() {
+        let mount = Arc::new(parking_lot::Mutex::new(()));
+        let _hanging = mount.lock();
+        for _ in 0..2 * THREADS_MAX {
+            let mount = mount.clone();
+            let request = FolderStore::new("unused").run("name", move |_| Ok(Some(*mount.lock())));
+            assert!(request.now_or_never().is_none());
+        }
+        assert!(Arc::strong_count(&mount) <= 1 + THREADS_MAX);
     }
 }
