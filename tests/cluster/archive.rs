@@ -10,11 +10,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use harness::program::Program;
-use harness::{Servers, http};
+use harness::{Servers, http, redis};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::backup::{ok, python, records, run, started};
+use crate::backup::{ok, page, python, records, run, started};
 use crate::{READY_WITHIN, together, within};
 
 const KEY: &str = "this key seals the archives of the tests";
@@ -146,6 +146,7 @@ fn points_under_load(store: &mut impl Store) {
         times.push(desk.point(&source));
     }
     a_deleted_topic_returns(&desk, &source, &times[POINTS - 1]);
+    each_kind_of_log_returns_alone(&desk, &source);
     ok(&source, &format!("archive verify {}", desk.place), "");
     drop(source);
 
@@ -191,6 +192,35 @@ fn a_deleted_topic_returns(desk: &Desk, source: &Servers, time_before: &str) {
     ok(source, &format!("{fetch} before --at {time_before}"), "");
     ok(source, "restore before --topic numbers", "");
     assert!(records(source, "numbers") == held, "the records differ");
+}
+
+/// From the newest point into an empty cluster, while the load rests.
+fn each_kind_of_log_returns_alone(desk: &Desk, source: &Servers) {
+    let target = started(Servers::new(1, &[]).with_redis().with_nats());
+    let restore = |name: &str| {
+        ok(&target, &format!("archive fetch {} only-{name} --topic {name}", desk.place), "");
+        json(&target, &format!("restore only-{name} --topic {name}"))
+    };
+
+    let drafts = restore("drafts");
+    assert!(drafts["records"] == POINTS - 1 && drafts["aborted_transactions"] == 1, "{drafts}");
+    let rounds = records(source, "tasks").len();
+    assert_eq!(restore("tasks")["records"], rounds);
+    assert_eq!(page(&target, "/v1/groups/workers")["partitions"][0]["topic"], "tasks");
+
+    for (name, kind, count) in [
+        ("SHOP", "jetstream_stream", rounds),
+        ("KV_prices", "bucket", 1),
+        ("events", "redis_stream", rounds),
+        ("redis:strings", "redis_strings", 1),
+    ] {
+        let report = restore(name);
+        assert!(report["kind"] == kind && report["records"] == count, "{report}");
+    }
+    let shown = |servers: &Servers| {
+        redis::run(servers.nodes[0].redis(), "XRANGE events - +; XPENDING events readers; GET newest")
+    };
+    assert_eq!(shown(&target), shown(source));
 }
 
 /// Starts `servers` on a backup, lets the clients judge it, and returns the digest of what they have read.
