@@ -1,6 +1,6 @@
 //! How old the archive's points are at least, which decides what pruning may delete.
-//! Invariant: no jump of the time of day makes a point older. Time counts as it passes on the monotonic clock, and
-//! before that only as far as points that follow each other closely bear witness to it.
+//! Invariant: one jump of the time of day makes no point older. Time counts as it passes on the monotonic clock, and
+//! before that by the gaps between the points, without the largest.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::names::PointName;
 
-/// A gap between two points of more than this part of `keep` may be a jump, and does not count.
-const GAP_PART: i64 = 20;
+/// A gap counts as this part of `keep` at most, which is all that a second jump can take.
+const GAP_PART: i64 = 8;
 
 /// The age of each point when it was first listed, and that instant.
 #[derive(Default)]
@@ -21,19 +21,18 @@ impl Ages {
         let gap_max = i64::try_from(keep_ms).unwrap_or(i64::MAX) / GAP_PART;
         let known = std::mem::take(&mut self.0);
         let mut later_ms = now_ms;
-        // One of the gaps that count may be a small jump.
-        let mut witnessed_ms = -gap_max;
+        let mut gaps_ms = 0;
+        let mut largest_ms = 0;
 
         for point in points.rev() {
             // A gap is negative where a generation has got points during the first copy of the next.
-            let gap = later_ms - point.time_ms;
-            if gap.abs() <= gap_max {
-                witnessed_ms += gap;
-            }
+            let gap = (later_ms - point.time_ms).clamp(-gap_max, gap_max);
+            gaps_ms += gap;
+            largest_ms = gap.max(largest_ms);
             later_ms = point.time_ms;
 
             let by_clock_ms = if point.time_ms <= now_ms { now_ms - point.time_ms } else { i64::MAX };
-            let age = Duration::from_millis(witnessed_ms.clamp(0, by_clock_ms) as u64);
+            let age = Duration::from_millis((gaps_ms - largest_ms).clamp(0, by_clock_ms) as u64);
             self.0.insert(point.clone(), known.get(point).copied().unwrap_or((age, Instant::now())));
         }
     }
@@ -69,9 +68,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_archiver_believes_close_points_and_no_jump() {
-        assert_eq!(count_old(&mut Ages::default(), &points(0..=115), 115), 10);
-        assert_eq!(count_old(&mut Ages::default(), &points(0..=115), YEARS), 10);
+    async fn a_new_archiver_believes_even_rare_points_but_no_jump() {
+        assert_eq!(count_old(&mut Ages::default(), &points(0..=115), 115), 14);
+        assert_eq!(count_old(&mut Ages::default(), &points(0..=115), YEARS), 15);
+        assert_eq!(count_old(&mut Ages::default(), &points((0..=240).step_by(24)), 240), 1);
         assert_eq!(count_old(&mut Ages::default(), &points(0..=99), 104 + YEARS), 0);
 
         let ahead_and_back = points((0..30).chain(YEARS..YEARS + 30).chain(60..90));
