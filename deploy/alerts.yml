@@ -350,7 +350,7 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "The archive gets its points, but nodes differ in its place or key, or old points cannot be deleted. `flotilla archive status` says which."
+          summary: "The archive gets its points, but a node cannot archive, nodes differ in its place or key, or old points cannot be deleted. `flotilla archive status` says which."
           runbook: docs/runbook.md#the-archive-is-at-risk
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5

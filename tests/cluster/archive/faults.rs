@@ -126,6 +126,37 @@ fn a_partial_point_is_fetched_only_on_demand_and_prunes_nothing_and_a_dead_archi
 }
 
 #[test]
+fn the_next_node_archives_while_the_lowest_cannot() {
+    let _room = together();
+    let store = Folder::new();
+    let desk = Desk::new(&store);
+    let mut source = Servers::new(3, &[&format!("archive.to={}", store.place())]);
+    let [own_key, key] = ["own", "key"].map(|name| desk.folder.path().join(name));
+    fs::write(&own_key, KEY).unwrap();
+    for (node, file) in [(1, &own_key), (2, &key), (3, &key)] {
+        source.node(node).environment.insert("FLOTILLA__ARCHIVE__KEY_FILE", file.display().to_string());
+    }
+    let source = started(source);
+    ok(&source, "archive on --every 1h", "");
+    desk.point(&source);
+
+    fs::remove_file(&own_key).unwrap();
+    ok(&source, "topic produce ships", "a\n");
+    let status = json(&source, "archive now");
+    assert!(status["node"] == 2 && status["warnings"].to_string().contains("node 1 cannot archive"), "{status}");
+
+    fs::write(&own_key, KEY).unwrap();
+    within(READY_WITHIN, || match json(&source, "archive status") {
+        status if status["node"] == 1 => Ok(()),
+        status => Err(status.to_string()),
+    });
+    ok(&source, "topic produce ships", "b\n");
+    desk.point(&source);
+    assert_eq!(json(&source, &format!("archive ls {}", desk.place))["generations"].as_array().unwrap().len(), 1);
+    ok(&source, &format!("archive verify {}", desk.place), "");
+}
+
+#[test]
 #[ignore = "test-all: slow"]
 fn a_quiet_cluster_stays_fresh_without_points_and_three_failed_intervals_are_found() {
     let _room = together();

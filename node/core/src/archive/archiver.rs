@@ -30,6 +30,8 @@ const EVERY_MIN: Duration = Duration::from_secs(10);
 const KEEP_MIN: Duration = Duration::from_secs(1);
 /// A hundred years stand for ever, and leave room to calculate.
 const DURATION_MAX: Duration = Duration::from_secs(36_500 * 86_400);
+/// How long damage stays a finding.
+const DAMAGE_SHOWN: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiverError {
@@ -71,6 +73,10 @@ pub(super) struct Signals {
     pub schedule: Notify,
     /// Held by the copy that is taking its moment. Two pauses that meet wait for each other until both fail.
     pub pausing: tokio::sync::Mutex<()>,
+    /// Held by a probe, since all probes of a node write the same object.
+    pub probing: tokio::sync::Mutex<()>,
+    /// The turns at `archive.bytes_per_second`.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -81,6 +87,8 @@ pub(super) struct State {
     pub settings: Option<(ArchiveSettings, Instant)>,
     /// The newest good round, with its age at that instant.
     pub last_good: Option<(GoodRound, Instant)>,
+    /// The last damage, and when it was found.
+    pub damage: Option<(String, Instant)>,
     pub is_round_wanted: bool,
     /// The running round, and the whole copy beside it that begins a generation.
     pub round: Option<CopyProgress>,
@@ -119,8 +127,10 @@ impl Archiver {
         let mut reports = self.reports().await;
         reports.retain(|_, report| report.place.is_some());
         let first = *reports.keys().next().ok_or(ArchiverError::NoPlace)?;
+        // A change of the schedule must not mark the disk below a folder that is not mounted.
+        let may_mark = self.cluster.image().archive().is_none_or(|present| present == settings);
         for (&node, report) in &mut reports {
-            let probed = self.cluster.ask(node, ProbeArchive { is_first: node == first }).await;
+            let probed = self.cluster.ask(node, ProbeArchive { marks: may_mark && node == first }).await;
             *report = probed.map_err(|error| ArchiverError::Node { node, error })?;
         }
         if let Some(difference) = status::differences(&reports).pop() {
@@ -200,8 +210,8 @@ impl Archiver {
     }
 
     pub(crate) async fn answer(&self, question: ArchiveQuestion) -> Result<ArchiverReport, RemoteError> {
-        if let ArchiveQuestion::Probe { is_first } = question {
-            self.probe(is_first).await.map_err(RemoteError::failed)?;
+        if let ArchiveQuestion::Probe { marks } = question {
+            self.probe(marks).await.map_err(RemoteError::failed)?;
         }
 
         let mut state = self.state();
@@ -214,6 +224,7 @@ impl Archiver {
         report.is_busy = state.round.is_some() || state.renewal.is_some();
         report.watched_ms = state.settings.map_or(0, |(_, since)| elapsed_ms(since));
         report.last_good = state.good_round();
+        report.damage = state.damage.clone().filter(|(_, at)| at.elapsed() < DAMAGE_SHOWN).map(|(words, _)| words);
         report.rounds.run = self.cluster.peers.directory().boot() as u32;
         report.copying = state.round.into_iter().chain(state.renewal).find(|copy| copy.total_bytes > 0);
         Ok(report)

@@ -31,8 +31,8 @@ const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(super) const PROBES: &str = "flotilla-probe/";
 const UNSEALED: &str = "the cluster has users or a CA, which would reach S3 unencrypted: set archive.key_file, or \
     archive.plain = true";
-const UNSHARED: &str = "its place is not that of the first node: give a local folder to one node alone, or the same \
-    bucket to all";
+const UNMARKED: &str = "its place lacks the archive's marker: mount it, or give a local folder to one node alone. If \
+    the place is new, run `flotilla archive on` without options";
 
 pub(super) type RoundError = CopyError<FormatError>;
 
@@ -50,8 +50,14 @@ pub(super) enum Purpose {
 }
 
 impl Archiver {
-    /// Reads the key and the credentials anew.
-    pub(super) fn open(&self) -> Result<Archive, FormatError> {
+    /// Reads the key and the credentials anew. A place that is down shows here, before the cluster pauses for it.
+    pub(super) async fn open(&self) -> Result<Archive, FormatError> {
+        let archive = self.open_unmarked()?;
+        archive.check_marker().await?;
+        Ok(archive)
+    }
+
+    fn open_unmarked(&self) -> Result<Archive, FormatError> {
         let key = self.read_key()?;
         if self.refuses_secrets() && has_secrets(self.cluster.image().security()) {
             return Err(failure(UNSEALED));
@@ -60,7 +66,8 @@ impl Archiver {
             store: blocking(|| self.stores.open_archive(&self.config))?,
             timeout: Duration::from_millis(self.settings().every_ms.saturating_mul(3)).min(REQUEST_TIMEOUT_MAX),
             bytes_per_second: self.config.bytes_per_second,
-            turn: tokio::sync::Mutex::default(),
+            waiting: tokio::sync::Mutex::default(),
+            turn: self.signals.turn.clone(),
         };
         Ok(Archive::new(Arc::new(store), key))
     }
@@ -81,19 +88,20 @@ impl Archiver {
         matches!(config.to, Some(ArchivePlace::Bucket { .. })) && config.key_file.is_none() && !config.plain
     }
 
-    pub(super) async fn probe(&self, is_first: bool) -> Result<(), FormatError> {
-        let probed = timeout(PROBE_TIMEOUT, self.try_requests(is_first)).await;
-        probed.map_err(|_| failure("the archive's place does not answer"))?
+    /// Tries each kind of request, and notes for the election whether the place works.
+    pub(super) async fn probe(&self, marks: bool) -> Result<(), FormatError> {
+        let probed = match timeout(PROBE_TIMEOUT, self.try_requests(marks)).await {
+            Ok(Err(FormatError::Unmarked)) => Err(failure(UNMARKED)),
+            Ok(probed) => probed,
+            Err(_) => Err(failure("the archive's place does not answer")),
+        };
+        self.state().report.place_error = probed.as_ref().err().map(ToString::to_string);
+        probed
     }
 
-    async fn try_requests(&self, is_first: bool) -> Result<(), FormatError> {
-        let archive = self.open()?;
-        if !is_first {
-            match archive.check_marker().await {
-                Err(FormatError::Unmarked) => return Err(failure(UNSHARED)),
-                checked => checked?,
-            }
-        }
+    async fn try_requests(&self, marks: bool) -> Result<(), FormatError> {
+        let _probing = self.signals.probing.lock().await;
+        let archive = if marks { self.open_unmarked()? } else { self.open().await? };
 
         let name = format!("{PROBES}node-{}", self.cluster.node_id());
         let written = Bytes::from(format!("{:016x}", rand::random::<u64>()));
@@ -105,7 +113,7 @@ impl Archiver {
         }
         // A place that forbids deleting still keeps points, so the status only warns of it.
         let _forbidden_at_worst = archive.store.delete(&name).await;
-        if is_first { archive.mark().await } else { Ok(()) }
+        if marks { archive.mark().await } else { Ok(()) }
     }
 
     /// Returns `chain` with its new point, or as it is if nothing is new.
@@ -121,8 +129,15 @@ impl Archiver {
         let interrupted = Box::pin(std::future::pending::<()>());
         let options = CopyOptions { is_partial: purpose == Purpose::Round, on_event: &on_event, interrupted };
 
-        let copied = Box::pin(copy_cluster(&self.backups, &mut sink, options)).await;
+        let mut copied = Box::pin(copy_cluster(&self.backups, &mut sink, options)).await;
         *pausing.lock() = None;
+        // A folder may be unmounted during the copy. A later point shows that by missing its parent.
+        if copied.is_ok()
+            && chain.first.is_none()
+            && let Err(error) = archive.check_marker().await
+        {
+            copied = Err(error.into());
+        }
         match copied {
             Ok(copied) => Ok(sink.writer.store(&copied).await?.unwrap_or(chain)),
             Err(error) => {

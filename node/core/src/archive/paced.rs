@@ -15,6 +15,8 @@ use crate::seams::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 /// No request carries much more than a pack, whatever range it names.
 const REQUEST_BYTES_MAX: u64 = 16 << 20;
+/// Stores take the rate in such turns, so that a round gets half of it beside a whole copy or a check.
+const TURN: Duration = Duration::from_millis(100);
 
 pub(super) struct PacedStore {
     pub store: Arc<dyn ObjectStore>,
@@ -22,8 +24,10 @@ pub(super) struct PacedStore {
     pub timeout: Duration,
     /// 0 is no limit.
     pub bytes_per_second: u64,
-    /// Held while a request waits out its bytes, so that reads in parallel share the rate.
-    pub turn: Mutex<()>,
+    /// Held while a request waits out its bytes, so that reads in parallel take no more turns than one.
+    pub waiting: Mutex<()>,
+    /// Shared by all stores of the node.
+    pub turn: Arc<Mutex<()>>,
 }
 
 impl PacedStore {
@@ -35,9 +39,13 @@ impl PacedStore {
     }
 
     async fn pace(&self, bytes: usize) {
-        if let Some(micros) = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second) {
+        let Some(micros) = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second) else { return };
+        let mut left = Duration::from_micros(micros);
+        let _waiting = self.waiting.lock().await;
+        while !left.is_zero() {
             let _turn = self.turn.lock().await;
-            sleep(Duration::from_micros(micros)).await;
+            sleep(left.min(TURN)).await;
+            left = left.saturating_sub(TURN);
         }
     }
 }
@@ -64,5 +72,33 @@ impl ObjectStore for PacedStore {
 
     fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
         Box::pin(self.within(0, self.store.delete(name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::seams::MemoryStore;
+
+    #[tokio::test(start_paused = true)]
+    async fn two_stores_keep_to_one_rate_and_each_gets_half() {
+        let turn = Arc::new(Mutex::new(()));
+        let began = Instant::now();
+        let seconds_for = async |requests: usize| {
+            let store = PacedStore {
+                store: Arc::new(MemoryStore::default()),
+                timeout: TURN,
+                bytes_per_second: 1_000,
+                waiting: Mutex::default(),
+                turn: turn.clone(),
+            };
+            let puts = (0..requests).map(|_| store.put("pack", Bytes::from_static(&[0; 1_000])));
+            assert!(join_all(puts).await.iter().all(Result::is_ok));
+            began.elapsed().as_secs()
+        };
+        assert_eq!(tokio::join!(seconds_for(8), seconds_for(1)), (9, 2));
     }
 }

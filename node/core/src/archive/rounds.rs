@@ -1,8 +1,10 @@
 //! The archiver's task on every node: it finds out who archives, and there runs one round after another.
 //! Invariants: while the archive is off, the task has no timer and asks nobody; no election ends a running round, since
 //! two archivers only make two branches.
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::archiver::Archiver;
@@ -40,6 +42,8 @@ impl Archiver {
             }
             let mut state = self.state();
             state.last_good = None;
+            state.damage = None;
+            state.round = None;
             state.report = ArchiverReport { rounds: state.report.rounds, ..ArchiverReport::default() };
         }
         std::future::pending::<()>().await;
@@ -54,12 +58,11 @@ impl Archiver {
 
         loop {
             if self.is_elected().await {
-                let term = Term::new(self);
-                tokio::select! {
-                    biased;
-                    () = Box::pin(term.run_rounds()) => {}
-                    () = Box::pin(term.keep_up()) => {}
-                }
+                // In the task of the rounds, the upkeep's blocking work would lengthen their pauses.
+                let term = Arc::new(Term::new(self.clone()));
+                let mut upkeep = JoinSet::new();
+                upkeep.spawn(self.cluster.tasks.endless("archive upkeep", term.clone().keep_up()));
+                Box::pin(term.run_rounds()).await;
             } else {
                 self.stand_by().await;
             }
@@ -75,8 +78,9 @@ impl Archiver {
         if self.state().is_round_wanted {
             self.begin_round();
             self.end_round(Some("another node has become the archiver: try again".to_owned()));
-        } else {
-            self.state().report.error = None;
+        }
+        if self.state().report.place_error.is_some() {
+            let _noted = self.probe(false).await;
         }
         self.wait(Instant::now(), &|every| (every / 2).min(STANDBY_INTERVAL_MAX)).await;
     }
@@ -103,6 +107,9 @@ impl Archiver {
 
     fn end_round(&self, error: Option<String>) {
         let mut state = self.state();
+        if error.is_none() {
+            state.report.place_error = None;
+        }
         match &error {
             _ if error == state.report.error => {}
             Some(error) => tracing::warn!(error, "the archive gets no point"),
@@ -114,18 +121,24 @@ impl Archiver {
     }
 }
 
-impl Term<'_> {
+impl Term {
     /// Ends when another node is the archiver, or has been meanwhile.
     async fn run_rounds(&self) {
-        let archiver = self.archiver;
+        let archiver = &self.archiver;
         tracing::info!("this node is the archiver");
         let mut failures = 0;
         loop {
             let began = Instant::now();
             archiver.begin_round();
             let error = self.round().await.err();
+            let is_place_broken = matches!(error, Some(CopyError::Sink(_))) && archiver.probe(false).await.is_err();
             archiver.end_round(error.as_ref().map(ToString::to_string));
+            if is_place_broken && !archiver.is_elected().await {
+                return;
+            }
 
+            // A failed round counts too: only pruning makes room in a full place.
+            self.round_ended.notify_one();
             if let Some(error) = error {
                 let intervals_max = if matches!(error, CopyError::Pause { .. }) { BACK_OFF_MAX } else { 1 };
                 let factor = 2_u32.saturating_pow(failures);
@@ -134,7 +147,6 @@ impl Term<'_> {
                 failures += 1;
             } else {
                 failures = 0;
-                self.round_ended.notify_one();
                 archiver.wait(began, &|every| every).await;
             }
 
@@ -150,17 +162,14 @@ impl Term<'_> {
     }
 
     async fn round(&self) -> Result<(), RoundError> {
-        // A place that is down shows here, before the cluster pauses for it.
-        let archive = self.archiver.open()?;
-        archive.check_marker().await?;
-
+        let archive = self.archiver.open().await?;
         let basis = self.head.lock().next_basis();
         let error = match self.extend(&archive, basis).await {
             Err(error) if ends_generation(&error) => error,
             other => return other,
         };
         if let CopyError::Sink(error) = &error {
-            self.note_damage(error);
+            self.note_damage(&archive, error).await?;
         }
         tracing::warn!(reason = %error, "the archive needs a new generation");
         self.head.lock().basis = Basis::Nothing;
@@ -171,10 +180,9 @@ impl Term<'_> {
         let cluster = &self.archiver.cluster;
         let chain = match basis {
             Basis::Chain(chain) => *chain,
-            Basis::Nothing => archive.begin(&archive.list(&cluster.cluster_id()).await?),
-            Basis::Stored => {
+            basis => {
                 let listing = archive.list(&cluster.cluster_id()).await?;
-                let last = listing.points().next_back().cloned();
+                let last = listing.points().next_back().filter(|_| matches!(basis, Basis::Stored)).cloned();
                 match last {
                     Some(last) => {
                         let chain = archive.resume(&listing, &last).await?;

@@ -38,9 +38,9 @@ pub struct ArchiveStatus {
     pub copying: Option<CopyProgress>,
     /// Why the last round has failed.
     pub error: Option<String>,
-    /// What the archiver has found missing or changed in its place, within about a day.
+    /// What an archiver has found missing or changed in its place, within about a day.
     pub damage: Option<String>,
-    /// What stops no point yet: nodes with another place or key, or old points that cannot be deleted.
+    /// What stops no point yet: nodes with a broken or another place or key, or old points that cannot be deleted.
     pub warnings: Vec<String>,
     /// The archiver's rounds.
     pub rounds: RoundCount,
@@ -73,6 +73,12 @@ impl ArchiveStatus {
         let watched_ms = reports.values().map(|report| report.watched_ms).max().unwrap_or(0);
         let is_late = age_ms.unwrap_or(watched_ms) > settings.every_ms.saturating_mul(STALE_INTERVALS);
 
+        let mut warnings = differences(reports);
+        for (other, report) in reports.iter().filter(|(other, _)| Some(**other) != node) {
+            warnings.extend(report.place_error.iter().map(|error| format!("node {other} cannot archive: {error}")));
+        }
+        warnings.extend(report.upkeep_error);
+
         Self {
             enabled: true,
             every_ms: Some(settings.every_ms),
@@ -84,8 +90,8 @@ impl ArchiveStatus {
             last_point: report.last_point,
             copying: report.copying,
             error: report.error,
-            damage: report.damage,
-            warnings: differences(reports).into_iter().chain(report.upkeep_error).collect(),
+            damage: reports.values().find_map(|report| report.damage.clone()),
+            warnings,
             rounds: report.rounds,
         }
     }
@@ -101,10 +107,11 @@ impl ArchiveStatus {
     }
 }
 
-/// The lowest id with a place. A busy node comes first, so that a node that returns wastes no copy of hours.
+/// The lowest id with a place that works, or else with any place. A busy node comes first, so that a node that returns
+/// wastes no copy of hours.
 pub(super) fn elect(reports: &Reports) -> Option<NodeId> {
     let placed = reports.iter().filter(|(_, report)| report.place.is_some());
-    placed.min_by_key(|(node, report)| (!report.is_busy, **node)).map(|(node, _)| *node)
+    placed.min_by_key(|(node, report)| (!report.is_busy, report.place_error.is_some(), **node)).map(|(node, _)| *node)
 }
 
 pub(super) fn newest_good(reports: &Reports) -> Option<GoodRound> {
@@ -147,6 +154,17 @@ mod tests {
         assert_eq!(status([nowhere(), placed(), placed()]).node, Some(NodeId(2)));
         assert_eq!(status([placed(), ArchiverReport { is_busy: true, ..placed() }]).node, Some(NodeId(2)));
         assert!(status([nowhere()]).is_stale);
+    }
+
+    #[test]
+    fn a_node_with_a_broken_place_is_passed_over_and_named_and_its_finding_of_damage_stays() {
+        let broken =
+            || ArchiverReport { place_error: Some("denied".to_owned()), damage: Some("lost".to_owned()), ..placed() };
+        assert_eq!(status([broken(), broken()]).node, Some(NodeId(1)));
+
+        let status = status([broken(), placed()]);
+        assert_eq!((status.node, status.damage.as_deref()), (Some(NodeId(2)), Some("lost")));
+        assert_eq!(status.warnings, ["node 1 cannot archive: denied"]);
     }
 
     #[test]

@@ -8,11 +8,11 @@ use super::archiver::Archiver;
 use super::chain::Chain;
 use super::error::FormatError;
 use super::names::{GenerationName, PointName};
+use super::place::Archive;
 
-pub(super) struct Term<'a> {
-    pub archiver: &'a Archiver,
+pub(super) struct Term {
+    pub archiver: Archiver,
     pub began: Instant,
-    /// A round has ended without an error.
     pub round_ended: Notify,
     pub head: Mutex<Head>,
 }
@@ -25,8 +25,6 @@ pub(super) struct Head {
     pub replacement: Option<(GenerationName, Basis)>,
     /// The first point of a new generation, until it is read back.
     pub unread: Option<PointName>,
-    /// When damage was last found.
-    pub damaged: Option<Instant>,
 }
 
 #[derive(Clone, Default)]
@@ -53,32 +51,26 @@ impl Head {
     }
 }
 
-impl<'a> Term<'a> {
-    pub fn new(archiver: &'a Archiver) -> Self {
+impl Term {
+    pub fn new(archiver: Archiver) -> Self {
         Self { archiver, began: Instant::now(), round_ended: Notify::new(), head: Mutex::default() }
     }
 
     /// Makes a finding of `error` if it is damage. A generation with damage gets no further point.
-    pub fn note_damage(&self, error: &FormatError) {
-        let FormatError::Damaged { object, .. } = error else { return };
+    ///
+    /// # Errors
+    /// The marker is missing too, so the place is only unmounted.
+    pub async fn note_damage(&self, archive: &Archive, error: &FormatError) -> Result<(), FormatError> {
+        let FormatError::Damaged { object, fault, .. } = error else { return Ok(()) };
+        archive.check_marker().await?;
         tracing::error!(%error, "the archiver has found damage");
-        self.archiver.state().report.damage = Some(error.to_string());
+        self.archiver.state().damage = Some((format!("{object} {fault}"), Instant::now()));
 
         let mut head = self.head.lock();
-        head.damaged = Some(Instant::now());
         let generation = head.chain().map(|chain| chain.generation.clone());
         if let Some(generation) = generation.filter(|generation| object.starts_with(&generation.to_string())) {
             head.replacement = Some((generation, Basis::Nothing));
         }
-    }
-}
-
-/// A term also ends in the middle of a copy, when the archive goes off.
-impl Drop for Term<'_> {
-    fn drop(&mut self) {
-        let mut state = self.archiver.state();
-        state.round = None;
-        state.renewal = None;
-        state.report.upkeep_error = None;
+        Ok(())
     }
 }

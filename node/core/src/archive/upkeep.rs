@@ -1,6 +1,7 @@
 //! The archiver's long work beside its rounds: checking what is stored, pruning, and beginning new generations.
 //! Invariant: none of it holds up a round, and no failure of it stops the points.
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -17,13 +18,15 @@ use crate::peer::requests::Sizes;
 /// A pass lists the archive, so it follows a round only after this part of `keep`, or after an hour.
 const PASS_PART: u32 = 20;
 const PASS_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// The interval between two comparisons of the listing with the points. A finding of damage stays as long.
+/// Shorter than the alert waits, so that one failed request raises none.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
+/// The interval between two comparisons of the listing with the points.
 const DAY: Duration = Duration::from_secs(86_400);
 /// A smaller generation ends only by its age.
 const GENERATION_BYTES_MIN: u64 = 1 << 30;
 
-struct Upkeep<'a> {
-    term: &'a Term<'a>,
+struct Upkeep {
+    term: Arc<Term>,
     ages: Ages,
     /// The first round has compared the points, or begun a generation.
     compared: Instant,
@@ -31,28 +34,43 @@ struct Upkeep<'a> {
     unpruned: Option<(String, Instant)>,
 }
 
-impl Term<'_> {
-    pub(super) async fn keep_up(&self) {
-        let mut upkeep = Upkeep { term: self, ages: Ages::default(), compared: self.began, unpruned: None };
+impl Term {
+    pub(super) async fn keep_up(self: Arc<Self>) {
+        let mut upkeep = Upkeep { term: self.clone(), ages: Ages::default(), compared: self.began, unpruned: None };
         let mut passed: Option<Instant> = None;
+        let mut interval_max = PASS_INTERVAL_MAX;
         loop {
             self.round_ended.notified().await;
-            if passed.is_some_and(|at| at.elapsed() < (upkeep.keep() / PASS_PART).min(PASS_INTERVAL_MAX)) {
+            if passed.is_some_and(|at| at.elapsed() < (upkeep.keep() / PASS_PART).min(interval_max)) {
                 continue;
             }
+            // The rounds report a place that is down.
+            let Ok(archive) = self.archiver.open().await else { continue };
 
-            let failed = upkeep.pass().await.err().map(|error| format!("a check or a new generation fails: {error}"));
+            let failed = upkeep.pass(&archive).await.err();
+            passed = Some(Instant::now());
+            interval_max = if failed.is_some() { RETRY_DELAY_MAX } else { PASS_INTERVAL_MAX };
+
+            let failed = failed.map(|error| format!("a check or a new generation fails: {error}"));
             let error = failed.or_else(|| upkeep.unpruned.as_ref().map(|(words, _)| words.clone()));
             let before = std::mem::replace(&mut self.archiver.state().report.upkeep_error, error.clone());
             if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
                 tracing::warn!(error, "the archive's upkeep fails");
             }
-            passed = Some(Instant::now());
         }
     }
 }
 
-impl Upkeep<'_> {
+/// A term also ends in the middle of a copy.
+impl Drop for Upkeep {
+    fn drop(&mut self) {
+        let mut state = self.term.archiver.state();
+        state.renewal = None;
+        state.report.upkeep_error = None;
+    }
+}
+
+impl Upkeep {
     fn keep(&self) -> Duration {
         Duration::from_millis(self.term.archiver.settings().keep_ms)
     }
@@ -63,23 +81,27 @@ impl Upkeep<'_> {
         head.chain().filter(|_| head.replacement.is_none()).cloned()
     }
 
-    async fn pass(&mut self) -> Result<(), RoundError> {
-        let archiver = self.term.archiver;
-        let Some(chain) = self.chain() else { return Ok(()) };
-        let archive = archiver.open()?;
-        let listing = archive.list(&chain.generation.cluster_id).await?;
+    async fn pass(&mut self, archive: &Archive) -> Result<(), RoundError> {
+        let archiver = self.term.archiver.clone();
+        // A listing from before the chain's last point would lack that point.
+        let chain = self.chain();
+        let listing = archive.list(&archiver.cluster.cluster_id()).await?;
         self.ages.follow(listing.points(), archiver.cluster.clock().wall_ms(), archiver.settings().keep_ms);
 
-        match self.check(&archive, &listing, &chain).await {
-            Err(error @ FormatError::Damaged { .. }) => self.term.note_damage(&error),
-            checked => checked?,
+        if let Some(chain) = chain {
+            match self.check(archive, &listing, &chain).await {
+                Err(error @ FormatError::Damaged { .. }) => self.term.note_damage(archive, &error).await?,
+                checked => checked?,
+            }
         }
         // Pruning comes first, since a full place takes no new generation.
-        self.prune(&archive, &listing.cluster_id).await;
-        if let Some(chain) = self.chain()
+        self.prune(archive, &listing.cluster_id).await?;
+
+        let is_round_good = archiver.state().report.error.is_none();
+        if let Some(chain) = self.chain().filter(|_| is_round_good)
             && self.is_spent(&chain).await
         {
-            self.renew(&archive, chain).await?;
+            self.renew(archive, chain).await?;
         }
         Ok(())
     }
@@ -95,16 +117,12 @@ impl Upkeep<'_> {
             archive.resume(listing, last).await?;
             self.compared = Instant::now();
         }
-        let damaged = self.term.head.lock().damaged;
-        if damaged.unwrap_or(self.term.began).elapsed() >= DAY {
-            self.term.archiver.state().report.damage = None;
-        }
         Ok(())
     }
 
-    async fn prune(&mut self, archive: &Archive, cluster_id: &str) {
+    async fn prune(&mut self, archive: &Archive, cluster_id: &str) -> Result<(), FormatError> {
         if self.unpruned.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry) {
-            return;
+            return Ok(());
         }
 
         // Pruning reads a whole generation before it deletes, so it is neither begun in vain nor repeated at once.
@@ -123,15 +141,16 @@ impl Upkeep<'_> {
             Ok(0) => {}
             Ok(objects) => tracing::info!(objects, "the archive is pruned"),
             Err(error) => {
-                self.term.note_damage(&error);
+                self.term.note_damage(archive, &error).await?;
                 self.unpruned = Some((format!("old points are not deleted: {error}"), Instant::now() + delay));
             }
         }
+        Ok(())
     }
 
     /// A generation of one point holds nothing that the cluster has deleted, and a partial cluster gives no new one.
     async fn is_spent(&self, chain: &Chain) -> bool {
-        let archiver = self.term.archiver;
+        let archiver = &self.term.archiver;
         let (Some(first), Some(last)) = (&chain.first, &chain.last) else { return false };
         if first == last || last.is_partial {
             return false;
@@ -152,7 +171,7 @@ impl Upkeep<'_> {
     }
 
     async fn renew(&self, archive: &Archive, old: Chain) -> Result<(), RoundError> {
-        let archiver = self.term.archiver;
+        let archiver = &self.term.archiver;
         let empty = archive.begin(&archive.list(&old.generation.cluster_id).await?);
         let copied = archiver.copy(archive, empty, Purpose::Renewal).await;
         archiver.state().renewal = None;

@@ -115,7 +115,7 @@ keys! {
     "archive.ca" archive.ca: "PEM file with the CA of the S3 server";
     "archive.key_file" archive.key_file: "file with 32 bytes or more that encrypt the archive; keep a copy elsewhere, since nothing returns without it";
     "archive.plain" archive.plain: "let a cluster with users or a CA archive to S3 without archive.key_file";
-    "archive.bytes_per_second" archive.bytes_per_second as ByteSize: "what a point may write to the archive's place, and besides it a new generation or a check; must exceed what clients write; 0 = no limit";
+    "archive.bytes_per_second" archive.bytes_per_second as ByteSize: "what the archiver may write to its place and read from it; a new generation or a check takes half, so it must exceed twice what clients write; 0 = no limit";
     "log.format" log_format: "human or json";
     "log.level" log_level: "filter such as info or info,raft=debug; RUST_LOG wins";
     "runtime.workers" workers: "worker threads";

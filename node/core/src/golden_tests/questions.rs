@@ -67,7 +67,7 @@ fn questions() {
             Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
             ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
             Archiver: Question::Archiver(Named(ArchiveQuestion::State)),
-                Question::Archiver(Named(ArchiveQuestion::Probe { is_first: true })),
+                Question::Archiver(Named(ArchiveQuestion::Probe { marks: true })),
                 Question::Archiver(Named(ArchiveQuestion::BeginRound));
             Backup: Question::Backup(1 << 40, Named(BackupStep::Pause));
         });
@@ -124,6 +124,7 @@ fn answers() {
 fn archiver() -> ArchiverReport {
     ArchiverReport {
         place: Some("s3://bucket/prod".to_owned()),
+        place_error: None,
         key_id: Some("0123".to_owned()),
         is_busy: true,
         watched_ms: 90_000,

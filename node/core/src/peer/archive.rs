@@ -7,9 +7,9 @@ use utoipa::ToSchema;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ArchiveQuestion {
     State,
-    /// Try the receiver's place. The first node writes the marker, and the others must find it.
+    /// Try the receiver's place. It must find the marker there, unless it `marks` the place itself.
     Probe {
-        is_first: bool,
+        marks: bool,
     },
     /// Begin a round as soon as the running one ends.
     BeginRound,
@@ -19,6 +19,8 @@ pub enum ArchiveQuestion {
 pub struct ArchiverReport {
     /// `None` if the node has no place, or is stopping.
     pub place: Option<String>,
+    /// Why the last probe of the place has failed. Another node archives meanwhile, if one can.
+    pub place_error: Option<String>,
     /// Tells keys apart, and nothing about them: empty without a key, and `None` until the node has read its key.
     pub key_id: Option<String>,
     /// A round or a whole copy is running, which a node with a lower id lets it finish.

@@ -141,8 +141,8 @@ requests! {
         Question::Archiver(Named(ArchiveQuestion::State));
         Answered::Archiver(report) => report.0
     }
-    ProbeArchive { is_first: bool } -> ArchiverReport, Changes within 7_000 ms {
-        Question::Archiver(Named(ArchiveQuestion::Probe { is_first }));
+    ProbeArchive { marks: bool } -> ArchiverReport, Changes within 7_000 ms {
+        Question::Archiver(Named(ArchiveQuestion::Probe { marks }));
         Answered::Archiver(report) => report.0
     }
     BeginRound {} -> ArchiverReport, Changes within 2_000 ms {

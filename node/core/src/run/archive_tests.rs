@@ -33,22 +33,43 @@ struct World {
 struct Faults {
     /// So many of the next packs are never stored.
     hanging_packs: u32,
+    /// So many of the next packs take 25 seconds.
+    slow_packs: u32,
+    /// How many packs were refused, while the place is full.
+    refused_packs: Option<u32>,
+    read_delay: Duration,
     forbids_deleting: bool,
     clock_ahead_ms: i64,
+}
+
+fn after<'a, T: 'a>(delay: Duration, request: ObjectFuture<'a, T>) -> ObjectFuture<'a, T> {
+    Box::pin(async move {
+        sleep(delay).await;
+        request.await
+    })
 }
 
 impl ObjectStore for World {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
         let mut faults = self.faults.lock();
-        if name.ends_with(".pack") && faults.hanging_packs > 0 {
+        let is_pack = name.ends_with(".pack");
+        if is_pack && let Some(refused) = &mut faults.refused_packs {
+            *refused += 1;
+            return Box::pin(std::future::ready(Err(ObjectError::Failed("full".to_owned()))));
+        }
+        if is_pack && faults.hanging_packs > 0 {
             faults.hanging_packs -= 1;
             return Box::pin(std::future::pending());
+        }
+        if is_pack && faults.slow_packs > 0 {
+            faults.slow_packs -= 1;
+            return after(Duration::from_secs(25), self.objects.put(name, bytes));
         }
         self.objects.put(name, bytes)
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
-        self.objects.get(name, range)
+        after(self.faults.lock().read_delay, self.objects.get(name, range))
     }
 
     fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
@@ -100,6 +121,15 @@ impl Scene {
         let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
         timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
         Self { world, node }
+    }
+
+    /// The archive is on, and its generation has a second point.
+    async fn archiving() -> Self {
+        let scene = Self::new().await;
+        scene.on().await.unwrap();
+        scene.now().await;
+        scene.change(1).await;
+        scene
     }
 
     async fn on(&self) -> Result<(), ArchiverError> {
@@ -189,10 +219,7 @@ async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop(
 
 #[tokio::test(start_paused = true)]
 async fn only_time_that_has_passed_prunes_and_a_place_that_forbids_it_still_gets_points() {
-    let scene = Scene::new().await;
-    scene.on().await.unwrap();
-    scene.now().await;
-    scene.change(1).await;
+    let scene = Scene::archiving().await;
     let first = scene.generations().await.remove(0).name;
     sleep(KEEP + 2 * EVERY).await;
     assert_eq!(scene.generations().await.len(), 2);
@@ -215,12 +242,52 @@ async fn only_time_that_has_passed_prunes_and_a_place_that_forbids_it_still_gets
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_the_points() {
-    let scene = Scene::new().await;
-    scene.on().await.unwrap();
-    scene.now().await;
-    scene.change(1).await;
+async fn points_go_on_beside_a_slow_new_generation_and_a_full_place_is_tried_each_interval_and_pruned() {
+    let scene = Scene::archiving().await;
+    let first = scene.generations().await.remove(0).name;
+    sleep(2 * EVERY).await;
+    scene.world.faults.lock().slow_packs = 1;
+    let renewing = async {
+        while scene.world.faults.lock().slow_packs > 0 {
+            sleep(EVERY / 10).await;
+        }
+    };
+    timeout(KEEP, renewing).await.unwrap();
+    let before = scene.status().await.last_point;
+    let status = scene.change(2).await;
+    assert!(status.copying.is_some() && status.last_point != before, "{status:?}");
+    assert_eq!(scene.generations().await.len(), 1);
 
+    sleep(4 * EVERY).await;
+    scene.world.faults.lock().refused_packs = Some(0);
+    assert_eq!(scene.change(3).await.error.unwrap(), "full");
+    assert_eq!(scene.generations().await[0].name, first);
+    sleep(KEEP + 3 * EVERY / 2).await;
+    assert_eq!(scene.world.faults.lock().refused_packs, Some(6));
+    assert_ne!(scene.generations().await[0].name, first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_folder_that_is_unmounted_in_a_round_is_no_damage_and_is_not_marked_by_a_new_schedule() {
+    let scene = Scene::archiving().await;
+    scene.world.faults.lock().slow_packs = 1;
+    let unmount = async {
+        sleep(EVERY).await;
+        for object in scene.world.objects.list("").await.unwrap() {
+            scene.world.objects.delete(&object.name).await.unwrap();
+        }
+    };
+    let (status, ()) = tokio::join!(scene.change(2), unmount);
+    assert!(status.damage.is_none() && status.error.unwrap().contains("marker"));
+
+    let refused = scene.node.rooms.archiver.on(&Caller::owner(), None, Some(2 * KEEP)).await.unwrap_err();
+    assert!(refused.to_string().contains("marker"), "{refused}");
+    assert_eq!(scene.world.objects.list("").await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_the_points() {
+    let scene = Scene::archiving().await;
     scene.delete(".point").await;
     let status = scene.now().await;
     assert!(status.error.is_none() && status.damage.unwrap().contains("is missing"));
@@ -231,9 +298,14 @@ async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_t
     scene.on().await.unwrap();
     let before = scene.now().await.last_point;
 
-    let user = UserChange { name: "ann".to_owned(), ..UserChange::default() };
-    scene.control(Command::Secure(Named(vec![SecurityChange::PutUser(user)]))).await;
-    let status = scene.now().await;
+    // The user comes while the round looks for the marker: after its look at the image, and before its pause.
+    scene.world.faults.lock().read_delay = EVERY / 5;
+    let add_user = async {
+        sleep(EVERY / 10).await;
+        let user = UserChange { name: "ann".to_owned(), ..UserChange::default() };
+        scene.control(Command::Secure(Named(vec![SecurityChange::PutUser(user)]))).await;
+    };
+    let (status, ()) = tokio::join!(scene.now(), add_user);
     assert!(status.error.unwrap().contains("archive.key_file"));
     assert_eq!(status.last_point, before);
     assert!(scene.on().await.unwrap_err().to_string().contains("archive.key_file"));
