@@ -14,6 +14,7 @@ use object_store::path::Path;
 use object_store::signer::Url;
 use object_store::{BackoffConfig, ObjectMeta, ObjectStore as _, ObjectStoreExt, RetryConfig};
 
+use crate::answers::is_plain;
 use crate::failure::Failure;
 use crate::transport::Transport;
 
@@ -32,8 +33,6 @@ pub struct BucketStore {
     bucket: String,
     /// Empty, or ends with `/`.
     prefix: String,
-    /// The setting from which the access key comes.
-    login_setting: &'static str,
 }
 
 impl BucketStore {
@@ -51,12 +50,17 @@ impl BucketStore {
                 return Err(ObjectError::Failed(format!("{what} may hold only letters, digits, `.`, `-` and `_`")));
             }
         }
+        if !is_plain(prefix) {
+            let words = "the prefix of archive.to may hold only letters, digits, `/`, `.`, `-`, `_` and `=`";
+            return Err(ObjectError::Failed(words.to_owned()));
+        }
 
+        // Amazon's certificates cover no name with dots, and a host in small letters would be another bucket.
+        let is_host = bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
         let builder = match config.endpoint.as_deref().map(Url::parse) {
             Some(Ok(url)) if url.fragment().is_none() => login.with_endpoint(url.as_str()),
             Some(_) => return Err(ObjectError::Failed("archive.endpoint is no URL like https://HOST:PORT".to_owned())),
-            // Amazon's certificates do not cover a bucket's name that has dots.
-            None => login.with_virtual_hosted_style_request(!bucket.contains('.')),
+            None => login.with_virtual_hosted_style_request(is_host),
         };
         let builder = builder.with_bucket_name(bucket).with_region(region).with_retry(RETRY);
         let builder =
@@ -65,27 +69,21 @@ impl BucketStore {
             client: builder.build().map_err(|error| ObjectError::Failed(error.to_string()))?,
             bucket: bucket.to_owned(),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
-            login_setting: if config.role { "archive.role" } else { "archive.credentials_file" },
         })
     }
 
     /// Returns the path of `name`. Gets a role's key first, so that the store is not blamed for the lack of one.
     async fn prepare(&self, name: &str) -> Result<Path, ObjectError> {
         if let Err(error) = self.client.credentials().get_credential().await {
-            let cause = Failure::of(&error, self.login_setting).cause;
+            let cause = Failure::of(&error).cause;
             let advice = "check that this machine or pod has a role, and can read its token file";
             return Err(ObjectError::Failed(format!("archive.role gets no access key: {cause}; {advice}")));
         }
-        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| self.failed("name", name, &error.into()))
-    }
-
-    fn has_code(&self, error: &object_store::Error, code: &str) -> bool {
-        Failure::of(error, self.login_setting).code.as_deref() == Some(code)
+        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| ObjectError::Failed(error.to_string()))
     }
 
     fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> ObjectError {
-        let failure = Failure::of(error, self.login_setting);
-        ObjectError::Failed(format!("cannot {verb} s3://{}/{}{name}: {failure}", self.bucket, self.prefix))
+        ObjectError::Failed(format!("cannot {verb} s3://{}/{}{name}: {}", self.bucket, self.prefix, Failure::of(error)))
     }
 
     fn stored(&self, object: &ObjectMeta) -> Option<StoredObject> {
@@ -109,8 +107,8 @@ impl ObjectStore for BucketStore {
             let path = self.prepare(name).await?;
             match self.client.get_range(&path, range.start..range.end.min(RANGE_END_MAX)).await {
                 Ok(bytes) => Ok(bytes),
-                Err(error) if self.has_code(&error, "InvalidRange") => Ok(Bytes::new()),
-                Err(error) if self.has_code(&error, "NoSuchKey") => Err(ObjectError::Missing(name.to_owned())),
+                Err(error) if has_code(&error, "InvalidRange") => Ok(Bytes::new()),
+                Err(error) if has_code(&error, "NoSuchKey") => Err(ObjectError::Missing(name.to_owned())),
                 Err(error) => Err(self.failed("read", name, &error)),
             }
         })
@@ -131,11 +129,15 @@ impl ObjectStore for BucketStore {
         Box::pin(async move {
             let path = self.prepare(name).await?;
             match self.client.delete(&path).await {
-                Err(error) if !self.has_code(&error, "NoSuchKey") => Err(self.failed("delete", name, &error)),
+                Err(error) if !has_code(&error, "NoSuchKey") => Err(self.failed("delete", name, &error)),
                 _ => Ok(()),
             }
         })
     }
+}
+
+fn has_code(error: &object_store::Error, code: &str) -> bool {
+    Failure::of(error).code.as_deref() == Some(code)
 }
 
 /// An upload hashes its whole body before it first waits. That step runs on another thread, not on one that serves

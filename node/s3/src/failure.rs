@@ -6,6 +6,8 @@ use std::error::Error;
 use object_store::RetryError;
 
 pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the store runs";
+const CHECK_LOGIN: &str =
+    "check the access key of archive.credentials_file or the role, and that it may list, read, write and delete there";
 /// Longer than any code or region.
 const WORD_BYTES_MAX: usize = 48;
 
@@ -23,23 +25,18 @@ impl Failure {
         Self { cause: cause.into(), advice: advice.into(), code: None }
     }
 
-    /// `login` is the setting from which the access key comes.
-    pub fn of(error: &object_store::Error, login: &str) -> Self {
-        if let object_store::Error::InvalidPath { source } = error {
-            let cause = format!("an object has a name that cannot be handled ({})", source.to_string().escape_debug());
-            return Self::new(cause, "give the archive a prefix of its own in archive.to");
-        }
+    pub fn of(error: &object_store::Error) -> Self {
         if let Some(failure) = find::<Self>(error) {
             return failure.clone();
         }
         match find::<RetryError>(error).and_then(|refusal| Some((refusal.status()?, refusal.body()?))) {
-            Some((status, body)) => Self::refusal(status.as_u16(), body, login),
+            Some((status, body)) => Self::refusal(status.as_u16(), body),
             None => Self::new("there is no answer that can be understood", CHECK_ENDPOINT),
         }
     }
 
-    fn refusal(status: u16, body: &str, login: &str) -> Self {
-        let code = element(body, "Code");
+    fn refusal(status: u16, body: &str) -> Self {
+        let code = element(body, "Code").filter(|code| is_word(code));
         // Garage has no codes of its own for a wrong clock and a full bucket.
         let is_skewed = code == Some("RequestTimeTooSkewed") || body.contains("Date is too old");
         let is_full = code.is_some_and(|code| code.contains("Quota")) || body.contains("quota is reached");
@@ -47,12 +44,9 @@ impl Failure {
             _ if is_skewed => "set this machine's clock, or the store's".to_owned(),
             _ if is_full || status == 507 => "make room in the store, or raise the bucket's quota".to_owned(),
             (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct archive.to".to_owned(),
-            (_, "AuthorizationHeaderMalformed" | "InvalidRegion" | "InvalidRegionName") => {
-                region_advice(element(body, "Region"))
-            }
-            (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => {
-                format!("check the access key of {login}, and that it may list, read, write and delete there")
-            }
+            (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException")
+            | (_, "InvalidRegion" | "InvalidRegionName") => region_advice(element(body, "Region")),
+            (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => CHECK_LOGIN.to_owned(),
             (408 | 429 | 500.., _) => "the store is busy or broken; see its log".to_owned(),
             _ => CHECK_ENDPOINT.to_owned(),
         };
@@ -76,10 +70,10 @@ fn find<'a, T: Error + 'static>(mut error: &'a (dyn Error + 'static)) -> Option<
     error.downcast_ref()
 }
 
-/// The text of an XML element, if it is one word.
-fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+/// The text of the first XML element of this name, unless it is empty.
+pub fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = body.split_once(&format!("<{name}>"))?;
-    rest.split('<').next().filter(|text| is_word(text))
+    rest.split('<').next().filter(|text| !text.is_empty())
 }
 
 fn is_word(text: &str) -> bool {

@@ -2,6 +2,7 @@
 //! Invariant: a request goes only where the settings say. Only `archive.role` makes the environment count.
 #![forbid(unsafe_code)]
 
+mod answers;
 mod bucket;
 mod credentials;
 mod failure;

@@ -104,9 +104,12 @@ fn refusal(status: u16, code: &str, message: &str) -> String {
     answer(&format!("{status} No"), &body)
 }
 
+fn object(key: &str) -> String {
+    format!("<Contents><Key>{key}</Key><Size>4</Size><LastModified>1970-01-01T00:00:02Z</LastModified></Contents>")
+}
+
 fn page(key: &str, more: &str) -> String {
-    let object = format!("<Key>{key}</Key><Size>4</Size><LastModified>1970-01-01T00:00:02Z</LastModified>");
-    answer("200 OK", &format!("<ListBucketResult><Contents>{object}</Contents>{more}</ListBucketResult>"))
+    answer("200 OK", &format!("<ListBucketResult>{}{more}</ListBucketResult>", object(key)))
 }
 
 /// The words of a failed read, which hold no secret.
@@ -193,9 +196,22 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
-async fn a_foreign_name_that_stops_a_listing_is_named() {
-    let words = Mock::answering(&[page("prod//odd", "")]).store().list("").await.unwrap_err().to_string();
-    assert!(words.contains("prod//odd") && words.contains("a prefix of its own"), "{words}");
+async fn foreign_names_stop_no_listing_and_a_cut_listing_is_refused() {
+    let odd = ["prod//a", "prod/../a", "prod/a&#x1;", "prod/a/"].map(object).concat();
+    let cut = "<IsTruncated>true</IsTruncated>";
+    let first = page("prod//b", &format!("{odd}{cut}<NextContinuationToken>a/b+=</NextContinuationToken>"));
+    let store = Mock::answering(&[first, page("prod/b", &odd), page("prod/b", cut)]).store();
+
+    let listed = store.list("").await.unwrap();
+    assert!(matches!(&listed[..], [only] if only.name == "b"), "{listed:?}");
+    assert!(store.list("").await.unwrap_err().to_string().contains("only a part"));
+}
+
+#[tokio::test]
+async fn a_whole_object_is_taken_only_for_a_range_that_covers_it() {
+    let store = Mock::answering(&vec![answer("200 OK", "abc"); 3]).store();
+    assert_eq!(store.get("a", 0..9).await.unwrap(), "abc");
+    assert!(store.get("a", 1..9).await.is_err() && store.get("a", 0..2).await.is_err());
 }
 
 #[tokio::test]
@@ -251,6 +267,7 @@ fn a_setting_that_would_lead_elsewhere_is_refused() {
     let credentials = file(CREDENTIALS);
     for (bucket, region, endpoint, words) in [
         ("a#b", "north", "http://127.0.0.1:1", "archive.to"),
+        ("a/b&c", "north", "http://127.0.0.1:1", "the prefix"),
         ("a", "north/", "http://127.0.0.1:1", "archive.region"),
         ("a", "north", "http://127.0.0.1:port", "archive.endpoint"),
         ("a", "north", "http://me:swordfish@127.0.0.1:1", "archive.endpoint"),

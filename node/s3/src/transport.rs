@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, Fuse};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{HOST, HeaderValue, RANGE, USER_AGENT};
 use hyper_util::rt::TokioIo;
 use node_core::seams::{Net, tls};
 use object_store::ClientOptions;
@@ -23,6 +23,7 @@ use object_store::client::{
 use object_store::signer::Url;
 use parking_lot::Mutex;
 
+use crate::answers::{as_range, plain_page};
 use crate::failure::{CHECK_ENDPOINT, Failure, region_advice};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,22 +111,30 @@ impl HttpConnector for Transport {
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_encrypted = request.uri().scheme_str() != Some("http");
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
+        let is_range = request.headers().contains_key(RANGE);
         let address = aim(&mut request).ok_or_else(|| fatal("the address is no URL", CHECK_ENDPOINT))?;
         let mut connection = within(CONNECT_TIMEOUT, &address, self.connection(&address, is_encrypted)).await??;
 
         let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
         let answer = drive(&mut connection.driver, connection.sender.send_request(request));
         let answer = within(ANSWER_TIMEOUT + upload, &address, answer).await?;
-        let (head, body) = answer.map_err(|error| broken(&address, &error))?.into_parts();
+        let (mut head, body) = answer.map_err(|error| broken(&address, &error))?.into_parts();
         if head.status.is_redirection() {
             let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
             let cause = format!("{address} answers with a redirect ({}), which is not followed", head.status.as_u16());
             return Err(fatal(cause, region_advice(region)));
         }
 
-        let bytes = drive(&mut connection.driver, read(&address, body)).await?;
+        let mut bytes = drive(&mut connection.driver, read(&address, body)).await?;
         if head.status.is_success() {
             *self.idle.lock() = Some(connection);
+            if is_listing {
+                let page = plain_page(&String::from_utf8_lossy(&bytes));
+                bytes = page.map_err(|failure| HttpError::new(HttpErrorKind::InvalidRequest, failure))?.into_bytes();
+            } else if is_range {
+                as_range(&mut head, bytes.len());
+            }
         }
         Ok(HttpResponse::from_parts(head, bytes.into()))
     }

@@ -1,0 +1,40 @@
+//! Mends the legal answers that `object_store` refuses, and refuses a listing that it would take for whole.
+
+use hyper::StatusCode;
+use hyper::header::{CONTENT_RANGE, ETAG, HeaderValue};
+use hyper::http::response::Parts;
+use object_store::path::Path;
+
+use crate::failure::{Failure, element};
+
+/// Whether a name needs no escape in a listing, and `object_store` reads it as it stands. All of ours are so.
+pub fn is_plain(name: &str) -> bool {
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"/.-_=".contains(&byte);
+    name.bytes().all(is_safe) && Path::parse(name).is_ok_and(|path| path.as_ref() == name)
+}
+
+/// Leaves foreign names out of one page of a listing. A single one such as `a//b` would fail all of it.
+pub fn plain_page(page: &str) -> Result<String, Failure> {
+    if element(page, "IsTruncated") == Some("true") && element(page, "NextContinuationToken").is_none() {
+        return Err(Failure::new("the store lists only a part of its objects", "use one that knows ListObjectsV2"));
+    }
+
+    let parts = page.split_inclusive("</Contents>").map(|part| match part.split_once("<Contents>") {
+        Some((before, object)) if element(object, "Key").is_some_and(|name| !is_plain(name)) => before,
+        _ => part,
+    });
+    Ok(parts.collect())
+}
+
+/// Some stores answer 200 to a range that covers the whole object. `object_store` then checks that it did.
+pub fn as_range(head: &mut Parts, bytes: usize) {
+    // A page of some web server mostly has no ETag, and should not look like a damaged object.
+    if head.status == StatusCode::OK
+        && head.headers.contains_key(ETAG)
+        && let Some(last) = bytes.checked_sub(1)
+        && let Ok(whole) = HeaderValue::from_str(&format!("bytes 0-{last}/{bytes}"))
+    {
+        head.status = StatusCode::PARTIAL_CONTENT;
+        head.headers.entry(CONTENT_RANGE).or_insert(whole);
+    }
+}
