@@ -31,6 +31,11 @@ fn a_group_is_reset_described_and_removed() {
     assert_eq!((&moved[0]["before"], &moved[0]["after"]), (&Value::Null, &Value::from(10)));
     let described = group(&["describe", "readers"]);
     assert_eq!((described["state"].as_str(), described["lag"].as_i64()), (Some("Empty"), Some(20)), "{described}");
+    let keys = |arguments: &[&str]| {
+        let text = String::from_utf8(run(arguments).stdout).expect("text");
+        Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned())))
+    };
+    assert_eq!(keys(&["describe", "readers"]), keys(&["ls"]), "the same keys in the same order");
     let partition = &described["partitions"][0];
     assert_eq!((partition["committed"].as_i64(), partition["end"].as_i64()), (Some(10), Some(30)), "{partition}");
     assert!(partition["lag_seconds"].as_f64().is_some_and(|seconds| (0.0..60.0).contains(&seconds)), "{partition}");

@@ -12,6 +12,7 @@ use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::{
     ConsumerGroup, GroupMember, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
 };
+use serde::Serialize;
 
 use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::quantity::{argument, kafka_settings};
@@ -276,21 +277,49 @@ async fn ls(admin: &str, format: Format) -> anyhow::Result<ExitCode> {
     Ok(response.warn_of_lack())
 }
 
+/// [`ShownGroup`] with its keys in their order, and a share group's counts in its partitions.
+#[derive(Serialize)]
+struct GroupDescription<'a> {
+    group: &'a str,
+    protocol: &'a str,
+    state: &'a str,
+    coordinator: u32,
+    members: &'a [GroupMember],
+    lag: i64,
+    partitions: Vec<CountedPartition<'a>>,
+    lag_partial: bool,
+}
+
+#[derive(Serialize)]
+struct CountedPartition<'a> {
+    #[serde(flatten)]
+    lag: &'a PartitionLag,
+    #[serde(flatten)]
+    counts: Option<&'a ShareCounts>,
+}
+
+impl<'a> GroupDescription<'a> {
+    fn of(shown: &'a ShownGroup, counts: &'a [ShareCounts]) -> Self {
+        let ConsumerGroup { group, protocol, state, coordinator, members, lag, partitions } = &shown.group;
+        let partitions = partitions.iter().enumerate();
+        Self {
+            group,
+            protocol,
+            state,
+            coordinator: coordinator.0,
+            members,
+            lag: *lag,
+            partitions: partitions.map(|(place, lag)| CountedPartition { lag, counts: counts.get(place) }).collect(),
+            lag_partial: shown.lag_partial,
+        }
+    }
+}
+
 async fn describe(admin: &str, format: Format, shown: &ShownGroup) -> anyhow::Result<()> {
     let group = &shown.group;
-    let mut json = serde_json::to_value(shown)?;
-    let tables = if group.is_share() {
-        let counts = share_counts(admin, group).await;
-        for (place, counts) in counts.iter().enumerate() {
-            json["partitions"][place]["pending"] = counts.pending.into();
-            json["partitions"][place]["dead"] = counts.dead.into();
-        }
-        share_tables(group, &counts)
-    } else {
-        partition_table(group)
-    };
-
-    print(format, &json, |_| {
+    let counts = if group.is_share() { share_counts(admin, group).await } else { Vec::new() };
+    print(format, &GroupDescription::of(shown, &counts), |_| {
+        let tables = if group.is_share() { share_tables(group, &counts) } else { partition_table(group) };
         let members = counted(group.members.len() as u64, "member");
         let ConsumerGroup { group: id, state, protocol, .. } = group;
         format!("{id}: {state}, {protocol} protocol, {members}, lag {}\n{tables}", lag(shown))
@@ -325,6 +354,7 @@ fn partition_table(group: &ConsumerGroup) -> String {
 }
 
 /// The records of a share group in one partition; `None` if its leader does not answer.
+#[derive(Serialize)]
 struct ShareCounts {
     pending: Option<u64>,
     dead: Option<u64>,
