@@ -143,6 +143,7 @@ impl Client {
         let known: Vec<String> = self.0.view.lock().brokers.values().cloned().collect();
         let mut addresses = [known.as_slice(), self.0.seeds.as_slice()].concat();
         addresses.sort_by_key(|address| Some(address) != favourite.as_ref());
+        addresses.dedup();
 
         let mut first = None;
         for address in &addresses {
