@@ -24,7 +24,9 @@ use super::{Response, http, terminal};
 use place::Place;
 
 const ROUTE: &str = "/v1/archive";
-const POLL: Duration = Duration::from_millis(100);
+/// Each poll logs in and asks all nodes, so a long copy is polled less often.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -159,7 +161,7 @@ async fn await_round(address: &str) -> anyhow::Result<ArchiveStatus> {
     let mut ticket = ask().await?;
     let bar = terminal::spinner("archiving")?;
     loop {
-        sleep(POLL).await;
+        sleep((bar.elapsed() / 10).clamp(POLL_MIN, POLL_MAX)).await;
         let asked = async { http::get(address, ROUTE).await?.json::<ArchiveStatus>() };
         let status = asked.await.context("the point may still come; run this again, with all nodes in --admin")?;
         match status.state_of(ticket) {
