@@ -5,9 +5,9 @@ use std::fs;
 use std::process::Command;
 
 use harness::s3::{BUCKET, KEY_ID, REGION, S3Server, SECRET_KEY};
-use harness::{Servers, binary, clock, http};
+use harness::{Servers, binary, clock, count, http};
 
-use super::{Desk, KEY, Store};
+use super::{Desk, KEY, POINTS, Store};
 use crate::backup::{ok, run, started};
 use crate::together;
 
@@ -29,6 +29,11 @@ impl Store for S3Server {
 
     fn start(&mut self) {
         S3Server::start(self);
+    }
+
+    /// The short run takes the point after the store's death, and the last.
+    fn restores(&self, mark: usize) -> bool {
+        mark == 6 || mark >= count(POINTS - 1, 0)
     }
 }
 
@@ -67,8 +72,8 @@ fn a_wrong_key_region_bucket_or_clock_is_named_and_no_secret_is_shown() {
 
     let verify = format!("archive verify {}", desk.place);
     ok(&servers, &verify, "");
-    refused(&servers, &verify.replace(REGION, "south"), &["AuthorizationHeaderMalformed", "archive.region to harbour"]);
-    refused(&servers, &verify.replace("s3://archive", "s3://other"), &["NoSuchBucket", "archive.to"]);
+    refused(&servers, &verify.replace(REGION, "south"), &["AuthorizationHeaderMalformed", "--region to harbour"]);
+    refused(&servers, &verify.replace("s3://archive", "s3://other"), &["NoSuchBucket", "correct the place"]);
     servers.node(1).stop();
     assert_no_secret(&servers.nodes[0].said(0));
 
