@@ -98,8 +98,7 @@ pub enum Command {
     /// Users, the CA and the switches.
     Secure(Named<Vec<SecurityChange>>),
     SwitchStreams(Named<StreamSwitch>),
-    /// `None` turns the archive off.
-    SetArchive(Named<Option<ArchiveSettings>>),
+    SetArchive(Named<ArchiveSettings>),
 }
 
 /// The reply to the proposer of a command.

@@ -225,8 +225,8 @@ impl Scene<'_> {
 /// Turns the archive on if it is not, and returns the point that a successful round has stored or found up to date.
 async fn ask_for_point(rooms: Rooms, keep: Duration) -> Option<StoredPoint> {
     let owner = Caller::owner();
-    let settings = Some(ArchiveSettings { every_ms: EVERY_MS, keep_ms: keep.as_millis() as u64 });
-    if rooms.image().archive() != settings {
+    let settings = ArchiveSettings { is_on: true, every_ms: EVERY_MS, keep_ms: keep.as_millis() as u64 };
+    if rooms.image().archive() != Some(settings) {
         rooms.archiver.on(&owner, None, Some(keep)).await.ok()?;
         rooms.cluster.control(Permit::node(Command::SetArchive(Named(settings)))).await.ok()?;
     }

@@ -115,7 +115,13 @@ impl Image {
             Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) | Command::SwitchStreams(_) => {
                 NAME_BYTES_MAX
             }
-            Command::SetArchive(Named(settings)) => settings.map_or(0, |_| NAME_BYTES_MAX),
+            Command::SetArchive(Named(settings)) => {
+                if settings.is_on {
+                    NAME_BYTES_MAX
+                } else {
+                    0
+                }
+            }
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)

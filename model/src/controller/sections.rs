@@ -31,7 +31,7 @@ pub struct Sections {
     /// The rules of the streams that listen to subjects, and of Redis' strings, by the number of their Raft group.
     #[serde(default, skip_serializing_if = "is_default")]
     pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
-    /// `None` while the archive is off. Storage level 5.
+    /// `None` until the archive is first turned on. Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<ArchiveSettings>,
 }
@@ -39,18 +39,25 @@ pub struct Sections {
 /// How often the archive gets a point, and how far back its points reach. Its place is a setting of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSettings {
+    /// The rest outlasts `off`, or the next `on` would prune by the default.
+    pub is_on: bool,
     pub every_ms: u64,
     pub keep_ms: u64,
 }
 
 impl Image {
+    /// `None` while the archive is off.
     pub fn archive(&self) -> Option<ArchiveSettings> {
+        self.archive_settings().filter(|settings| settings.is_on)
+    }
+
+    pub fn archive_settings(&self) -> Option<ArchiveSettings> {
         self.settings.sections.archive
     }
 
     /// Tells whether the settings have changed.
-    pub(super) fn set_archive(&mut self, settings: Option<ArchiveSettings>) -> bool {
+    pub(super) fn set_archive(&mut self, settings: ArchiveSettings) -> bool {
         let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        std::mem::replace(&mut sections.archive, settings) != settings
+        sections.archive.replace(settings) != Some(settings)
     }
 }

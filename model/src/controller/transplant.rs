@@ -114,13 +114,13 @@ mod tests {
 
     #[test]
     fn a_restored_cluster_goes_on_archiving() {
-        let settings = Some(crate::controller::ArchiveSettings { every_ms: 60_000, keep_ms: 1 << 30 });
+        let settings = crate::controller::ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 };
         let mut image = Image::default();
         assert!(image.set_archive(settings) && !image.set_archive(settings));
 
         let stores = [(NodeId(1), StoreId(1))].into();
         let new = image.snapshot().transplant("new".to_owned(), &stores, &BTreeSet::new()).unwrap();
-        assert_eq!(Image::restore(new).archive(), settings);
+        assert_eq!(Image::restore(new).archive(), Some(settings));
     }
 
     #[test]

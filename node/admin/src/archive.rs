@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, Problem};
 
-/// What is left out stays as it is, or gets its default if the archive is off.
+/// What is left out stays as it was last set, or gets its default.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveSchedule {

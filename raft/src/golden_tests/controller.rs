@@ -118,8 +118,7 @@ fn commands() {
                 Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes() }));
             Secure: Command::Secure(Named(super::security::changes()));
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
-            SetArchive: Command::SetArchive(Named(Some(ArchiveSettings { every_ms: 60_000, keep_ms: 604_800_000 }))),
-                Command::SetArchive(Named(None));
+            SetArchive: Command::SetArchive(Named(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 }));
         });
     });
 }

@@ -224,7 +224,7 @@ fn redis_strings() {
 
 #[test]
 fn the_settings_of_the_archive() {
-    let archive = Some(ArchiveSettings { every_ms: 60_000, keep_ms: 604_800_000 });
+    let archive = Some(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 604_800_000 });
     let sections = Sections { archive, ..Sections::default() };
     check("5/archive-settings", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }

@@ -24,7 +24,7 @@ use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{ArchiverState, BeginRound, ProbeArchive};
 use crate::seams::EngineFactory;
 
-const DEFAULTS: ArchiveSettings = ArchiveSettings { every_ms: 60_000, keep_ms: 7 * 86_400_000 };
+const DEFAULTS: ArchiveSettings = ArchiveSettings { is_on: false, every_ms: 60_000, keep_ms: 7 * 86_400_000 };
 /// Each point pauses all acknowledgements.
 const EVERY_MIN: Duration = Duration::from_secs(10);
 const KEEP_MIN: Duration = Duration::from_secs(1);
@@ -117,8 +117,9 @@ impl Archiver {
         keep: Option<Duration>,
     ) -> Result<(), ArchiverError> {
         self.cluster.access().require(caller, Self::SWITCH).await?;
-        let present = self.cluster.image().archive().unwrap_or(DEFAULTS);
+        let present = self.cluster.image().archive_settings().unwrap_or(DEFAULTS);
         let settings = ArchiveSettings {
+            is_on: true,
             every_ms: checked_ms("every", every, EVERY_MIN)?.unwrap_or(present.every_ms),
             keep_ms: checked_ms("keep", keep, KEEP_MIN)?.unwrap_or(present.keep_ms),
         };
@@ -128,7 +129,7 @@ impl Archiver {
         reports.retain(|_, report| report.place.is_some());
         let first = *reports.keys().next().ok_or(ArchiverError::NoPlace)?;
         // A change of the schedule must not mark the disk below a folder that is not mounted.
-        let may_mark = self.cluster.image().archive().is_none_or(|present| present == settings);
+        let may_mark = !present.is_on || present == settings;
         for (&node, report) in &mut reports {
             let probed = self.cluster.ask(node, ProbeArchive { marks: may_mark && node == first }).await;
             *report = probed.map_err(|error| ArchiverError::Node { node, error })?;
@@ -137,8 +138,8 @@ impl Archiver {
             return Err(ArchiverError::NodesDiffer(difference));
         }
 
-        self.set(Some(settings)).await?;
-        let ArchiveSettings { every_ms, keep_ms } = settings;
+        self.set(settings).await?;
+        let ArchiveSettings { every_ms, keep_ms, .. } = settings;
         self.cluster.access().note_change(caller, format_args!("archive every {every_ms} ms, keep {keep_ms} ms"));
         Ok(())
     }
@@ -146,10 +147,11 @@ impl Archiver {
     /// Ends a running copy, and leaves what is stored.
     pub async fn off(&self, caller: &Caller) -> Result<(), ArchiverError> {
         self.cluster.access().require(caller, Self::SWITCH).await?;
-        Ok(self.set(None).await?)
+        let present = self.cluster.image().archive_settings().unwrap_or(DEFAULTS);
+        Ok(self.set(ArchiveSettings { is_on: false, ..present }).await?)
     }
 
-    async fn set(&self, settings: Option<ArchiveSettings>) -> Result<(), NotSet> {
+    async fn set(&self, settings: ArchiveSettings) -> Result<(), NotSet> {
         let reply = self.cluster.control(Permit::node(Command::SetArchive(Named(settings)))).await?;
         for result in outcome::each(reply.outcome)? {
             result?;

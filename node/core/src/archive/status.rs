@@ -138,7 +138,7 @@ pub(super) fn differences(reports: &Reports) -> Vec<String> {
 mod tests {
     use super::*;
 
-    const SETTINGS: ArchiveSettings = ArchiveSettings { every_ms: 10_000, keep_ms: 60_000 };
+    const SETTINGS: ArchiveSettings = ArchiveSettings { is_on: true, every_ms: 10_000, keep_ms: 60_000 };
 
     fn placed() -> ArchiverReport {
         ArchiverReport { place: Some("s3://b".to_owned()), key_id: Some("k".to_owned()), ..ArchiverReport::default() }

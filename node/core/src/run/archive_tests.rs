@@ -202,6 +202,16 @@ async fn a_quiet_cluster_stays_young_without_points_also_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_schedule_outlasts_off() {
+    let scene = Scene::new().await;
+    scene.on().await.unwrap();
+    let archiver = &scene.node.rooms.archiver;
+    archiver.off(&Caller::owner()).await.unwrap();
+    archiver.on(&Caller::owner(), None, None).await.unwrap();
+    assert_eq!(scene.status().await.keep_ms, Some(KEEP.as_millis() as u64));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop() {
     let scene = Scene::new().await;
     scene.world.faults.lock().hanging_packs = u32::MAX;
