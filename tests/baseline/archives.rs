@@ -66,7 +66,8 @@ fn write_an_archive() {
 fn topic(open: &Open, line: &str, input: &str) -> String {
     let mut command = Command::new(binary());
     command.arg("topic").args(line.split(' ')).env("FLOTILLA_BOOTSTRAP", open.servers.bootstrap());
-    let output = feed(&mut command, input);
+    // A record's time must be near the nodes' turned clocks.
+    let output = feed(command.envs(&open.servers.nodes[0].environment), input);
     succeeded(line, &output);
     String::from_utf8(output.stdout).expect("text")
 }

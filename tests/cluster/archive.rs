@@ -251,9 +251,9 @@ fn refused(servers: &Servers, line: &str, words: &[&str]) {
 /// Waits until the first node has a finding of this kind, and is ready all the same.
 fn await_finding(servers: &Servers, kind: &str) {
     within(2 * READY_WITHIN, || {
-        let health = run(servers, "cluster health -o json", "").output;
-        let is_ready = http::ask(servers.nodes[0].admin(), "/readyz").0 == 200;
-        if is_ready && health.contains(kind) { Ok(()) } else { Err(health) }
+        let ask = |path| http::ask(servers.nodes[0].admin(), path);
+        let is_found = ask("/metrics").1.lines().any(|line| line.contains(kind) && line.ends_with("} 1"));
+        if is_found && ask("/readyz").0 == 200 { Ok(()) } else { Err(ask("/v1/health").1) }
     });
 }
 

@@ -115,7 +115,7 @@ fn page(key: &str, more: &str) -> String {
 /// The words of a failed read, which hold no secret.
 async fn failure(store: &BucketStore) -> String {
     let Err(ObjectError::Failed(words)) = store.get("a", 0..1).await else { panic!("the read does not fail") };
-    assert!(!words.contains("sword"), "{words}");
+    assert!(!words.contains("swordfish"), "{words}");
     words
 }
 

@@ -122,10 +122,10 @@ mod tests {
 
     #[test]
     fn a_password_in_a_url_is_refused_without_being_repeated() {
-        for assignment in ["archive.to=s3://me:sword/fish@bucket", "archive.endpoint=https://me:swordfish@127.0.0.1"] {
+        for assignment in ["archive.to=s3://me:tuna/fish@bucket", "archive.endpoint=https://me:tunafish@127.0.0.1"] {
             let sources = Sources { assignments: vec![assignment.to_owned()], ..Sources::default() };
             let words = load(&sources).unwrap_err().to_string();
-            assert!(words.contains("archive.credentials_file") && !words.contains("sword"), "{words}");
+            assert!(words.contains("archive.credentials_file") && !words.contains("tuna"), "{words}");
         }
     }
 }
