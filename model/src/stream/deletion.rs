@@ -158,4 +158,23 @@ impl StreamState {
             self.cursors.bytes -= before - cursor.bytes();
         }
     }
+
+    /// The offsets of the ranges that lie in the log, and that no cursor needs which `counts`.
+    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent, counts: fn(&Cursor) -> bool) -> OffsetSet {
+        let mut unwanted = OffsetSet::default();
+        let mut span = Extent { start: extent.next, next: extent.start };
+        for (from, to) in ranges.iter().map(|(from, to)| (extent.start.max(*from), extent.next.min(*to))) {
+            unwanted.insert(from, to);
+            span = Extent { start: span.start.min(from), next: span.next.max(to) };
+        }
+
+        let cursors = self.cursors.open.values().filter(|cursor| counts(cursor));
+        let mut needed = cursors.flat_map(|cursor| cursor.needed(span));
+        while !unwanted.is_empty()
+            && let Some((from, to)) = needed.next()
+        {
+            unwanted.remove(from, to);
+        }
+        unwanted
+    }
 }

@@ -4,10 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{
-    Block, Condition, Cursor, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId,
-};
-use crate::cursor::ackset::OffsetSet;
+use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
 use crate::limits;
 use crate::named::is_default;
 use crate::planted::{self, Bug};
@@ -277,24 +274,5 @@ impl StreamState {
     pub(super) fn erase_unwanted(&mut self, ranges: &[(i64, i64)], extent: Extent) {
         let unwanted = self.unwanted(ranges, extent, |cursor| cursor.share().is_none());
         unwanted.runs().for_each(|(from, to)| self.erase(from, to));
-    }
-
-    /// The offsets of the ranges that lie in the log, and that no cursor needs which `counts`.
-    pub(super) fn unwanted(&self, ranges: &[(i64, i64)], extent: Extent, counts: fn(&Cursor) -> bool) -> OffsetSet {
-        let mut unwanted = OffsetSet::default();
-        let mut span = Extent { start: extent.next, next: extent.start };
-        for (from, to) in ranges.iter().map(|(from, to)| (extent.start.max(*from), extent.next.min(*to))) {
-            unwanted.insert(from, to);
-            span = Extent { start: span.start.min(from), next: span.next.max(to) };
-        }
-
-        let cursors = self.cursors.open.values().filter(|cursor| counts(cursor));
-        let mut needed = cursors.flat_map(|cursor| cursor.needed(span));
-        while !unwanted.is_empty()
-            && let Some((from, to)) = needed.next()
-        {
-            unwanted.remove(from, to);
-        }
-        unwanted
     }
 }

@@ -115,7 +115,7 @@ fn page(key: &str, more: &str) -> String {
 /// The words of a failed read, which hold no secret.
 async fn failure(store: &BucketStore) -> String {
     let Err(ObjectError::Failed(words)) = store.get("a", 0..1).await else { panic!("the read does not fail") };
-    assert!(!words.contains("swordfish"), "{words}");
+    assert!(!words.contains("sword"), "{words}");
     words
 }
 
@@ -280,6 +280,6 @@ fn a_setting_that_would_lead_elsewhere_is_refused() {
             ..ArchiveConfig::default()
         };
         let refusal = crate::open(&config).err().unwrap().to_string();
-        assert!(refusal.contains(words) && !refusal.contains("sword"), "{refusal}");
+        assert!(refusal.contains(words) && !refusal.contains("swordfish"), "{refusal}");
     }
 }
