@@ -42,11 +42,12 @@ pub(super) struct Copier<'a, S> {
     on_event: OnEvent<'a>,
     /// A partition that no replica can deliver is left out, and does not cost the moment.
     may_lose: bool,
+    began: Instant,
 }
 
 impl<'a, S: Sink> Copier<'a, S> {
     pub fn new(look: &'a Look, sink: &'a mut S, on_event: OnEvent<'a>, may_lose: bool) -> Self {
-        Self { look, sink: Mutex::new(sink), on_event, may_lose }
+        Self { look, sink: Mutex::new(sink), on_event, may_lose, began: Instant::now() }
     }
 
     /// Leaves in `plan` the sources of which the sink lacks something, and copies those.
@@ -175,7 +176,7 @@ impl<'a, S: Sink> Copier<'a, S> {
                 return Ok(lost);
             }
 
-            let deadline = Instant::now() + STAND_IN_WITHIN;
+            let deadline = Instant::now() + self.patience();
             replica = loop {
                 match self.stand_in(source, replica.node).await {
                     Some(other) => break other,
@@ -185,6 +186,11 @@ impl<'a, S: Sink> Copier<'a, S> {
             };
             attempt += 1;
         }
+    }
+
+    /// How long to wait for a stand-in. The archive ages meanwhile, so it waits no longer than a new copy would take.
+    fn patience(&self) -> Duration {
+        if self.look.own.is_some() { self.began.elapsed().min(STAND_IN_WITHIN) } else { STAND_IN_WITHIN }
     }
 
     /// Asks each node for a replica that shows the moment, the node that has `failed` last.
