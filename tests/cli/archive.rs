@@ -102,7 +102,7 @@ fn ten_thousand_points_fit_a_screen() {
     let report: Value = out(&format!("archive ls {place} -o json")).parse().unwrap();
     assert_eq!(report["generations"][0]["points"].as_array().unwrap().len(), 10_000);
     refuses(&format!("archive ls {place} --at 2025-12-31"), "2026-01-01T00:01:00.250Z");
-    refuses(&format!("archive ls {place} --cluster other"), "shop");
+    refuses(&format!("archive ls {place} --cluster -other"), "shop");
 }
 
 #[test]

@@ -48,7 +48,8 @@ pub struct Place {
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Id of the cluster, if the place holds the archives of several
-    #[arg(long, value_name = "ID")]
+    // One random id in 64 begins with a hyphen.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster: Option<String>,
 }
 

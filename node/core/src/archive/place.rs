@@ -84,7 +84,7 @@ impl Archive {
         match all.len() {
             0 => Err(ChoiceError::Empty.into()),
             1 if cluster_id.is_none() => Ok(all.remove(0)),
-            _ => Err(ChoiceError::Clusters(all.into_iter().map(|listing| listing.cluster_id).collect()).into()),
+            _ => Err(ChoiceError::Clusters(all.iter().map(with_last_point).collect()).into()),
         }
     }
 
@@ -94,5 +94,13 @@ impl Archive {
             ObjectError::Missing(_) => FormatError::damaged(name, MISSING),
             error => error.into(),
         })
+    }
+}
+
+/// A cluster's id with the time that tells a restored cluster from the lost one.
+fn with_last_point(listing: &Listing) -> String {
+    match listing.choose(None, true) {
+        Ok(point) => format!("{} (last point {:.3})", listing.cluster_id, point.time()),
+        Err(_) => listing.cluster_id.clone(),
     }
 }
