@@ -63,7 +63,7 @@ fn parse(text: &str) -> Result<AmazonS3Builder, String> {
         if let Some(header) = line.strip_prefix('[') {
             current = header.split_once(']').map_or(header, |(name, _)| name).trim();
         } else if let Some((name, value)) = line.split_once('=').filter(|_| !line.starts_with(['#', ';'])) {
-            profiles.entry(current).or_default().insert(name.trim().to_ascii_lowercase(), value.trim());
+            profiles.entry(current).or_default().insert(name.trim().to_ascii_lowercase(), unquoted(value.trim()));
         }
     }
     if profiles.len() > 1 && !profiles.contains_key("default") {
@@ -86,6 +86,11 @@ fn parse(text: &str) -> Result<AmazonS3Builder, String> {
     })
 }
 
+/// People quote these values as they do in the node's TOML, and the store would only call the key wrong.
+fn unquoted(value: &str) -> &str {
+    ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,7 +99,10 @@ mod tests {
     fn the_default_profile_or_the_only_one_counts() {
         let keys = "aws_access_key_id = id\r\n# aws_access_key_id = old\r\nAWS_SECRET_ACCESS_KEY=a/b+c==\r\n";
         let other = "[other]\naws_access_key_id = x\naws_secret_access_key = y\naws_session_token = z\n";
-        for text in [keys.to_owned(), format!("\u{FEFF}[own]\n{keys}"), format!("{other}[default]\n{keys}{other}")] {
+        let quoted = "aws_access_key_id = 'id'\naws_secret_access_key = \"a/b+c==\"".to_owned();
+        for text in
+            [keys.to_owned(), quoted, format!("\u{FEFF}[own]\n{keys}"), format!("{other}[default]\n{keys}{other}")]
+        {
             let builder = parse(&text).unwrap();
             assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).unwrap(), "id");
             assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::SecretAccessKey).unwrap(), "a/b+c==");
