@@ -92,6 +92,8 @@ async fn check(list: &str) -> anyhow::Result<Health> {
 
 /// Checks that node `id` of this cluster is who answers at `admin`, and that it is ready.
 async fn probe(cluster_id: &str, id: u32, admin: &str) -> anyhow::Result<()> {
+    // A restored cluster knows a node's address only once the node has started.
+    ensure!(admin != ":0", "node {id} has not joined the cluster yet");
     let asked = get(admin, "/v1/cluster").await.with_context(|| format!("node {id}"))?;
     // One node's token opens no other node, whose probe must then suffice.
     let is_closed = matches!(asked.status, 401 | 403);
