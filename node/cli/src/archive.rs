@@ -118,8 +118,11 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::On { every, keep } => {
             let [every_ms, keep_ms] = [every, keep].map(|given| given.map(|given| given.as_millis() as u64));
             let schedule = json!({ "every_ms": every_ms, "keep_ms": keep_ms });
-            let status = known(http::put(address, ROUTE, &schedule).await?)?.json()?;
-            output::note("`flotilla archive now` waits for a point. If there is a key, keep a copy of it elsewhere");
+            let status: ArchiveStatus = known(http::put(address, ROUTE, &schedule).await?)?.json()?;
+            output::note("`flotilla archive now` waits for a point");
+            if status.is_encrypted == Some(true) {
+                output::note("keep a copy of the key away from the cluster: without it, nothing returns");
+            }
             status
         }
     };

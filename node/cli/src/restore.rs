@@ -53,7 +53,7 @@ pub struct Options {
     #[arg(long, requires = "cluster_id")]
     node_id: Option<u32>,
     /// Id of the new cluster, never used before [default: random]
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     cluster_id: Option<String>,
     /// Turn off retention by age and the TTLs of streams, which would delete the records and committed offsets that
     /// have aged

@@ -28,6 +28,8 @@ pub struct ArchiveStatus {
     pub node: Option<NodeId>,
     /// The archiver's `archive.to`.
     pub place: Option<String>,
+    /// Whether the archiver has a key; null until it has looked for one.
+    pub is_encrypted: Option<bool>,
     /// The time since the archive was last whole and equal to the cluster; null if no node knows it.
     pub age_ms: Option<u64>,
     /// No archiver answers, or the archive was not whole and equal to the cluster for three intervals.
@@ -83,6 +85,7 @@ impl ArchiveStatus {
             enabled: true,
             every_ms: Some(settings.every_ms),
             keep_ms: Some(settings.keep_ms),
+            is_encrypted: report.key_id.map(|id| !id.is_empty()),
             node,
             place: report.place,
             age_ms,

@@ -56,6 +56,7 @@ pub fn archive_lines(status: &ArchiveStatus) -> Vec<(&'static str, String)> {
     let mut lines = vec![("archive", format!("on: a point every {every}, kept for {keep}"))];
     lines.push(("archiver", status.node.map_or_else(|| NO_ARCHIVER.to_owned(), |node| format!("node {node}"))));
     lines.extend(status.place.clone().map(|place| ("place", place)));
+    lines.extend(status.is_encrypted.map(|is| ("encrypted", if is { "yes" } else { "no" }.to_owned())));
     lines.push(("age", age.unwrap_or_else(|| "unknown".to_owned())));
     if let Some(point) = &status.last_point
         && let Ok(time) = jiff::Timestamp::from_millisecond(point.time_ms)

@@ -190,7 +190,7 @@ async fn a_quiet_cluster_stays_young_without_points_also_after_a_restart() {
     sleep(4 * EVERY).await;
     let status = scene.status().await;
     assert!(status.age_ms.is_some_and(|age_ms| age_ms < 11_000) && !status.is_stale, "{status:?}");
-    assert_eq!(status.last_point, Some(before));
+    assert_eq!((status.last_point, status.is_encrypted), (Some(before), Some(false)));
 
     scene.node.stop().await;
     scene.world.faults.lock().hanging_packs = 1;
