@@ -148,11 +148,11 @@ mod tests {
 
     #[tokio::test]
     async fn requests_that_hang_keep_few_threads() {
-        let mount = Arc::new(parking_lot::Mutex::new(()));
+        let mount = Arc::new(parking_lot::Mutex::new(String::new()));
         let _hanging = mount.lock();
         for _ in 0..2 * THREADS_MAX {
             let mount = mount.clone();
-            let request = FolderStore::new("unused").run("name", move |_| Ok(Some(*mount.lock())));
+            let request = FolderStore::new("unused").run("name", move |_| Ok(Some(mount.lock().clone())));
             assert!(request.now_or_never().is_none());
         }
         assert!(Arc::strong_count(&mount) <= 1 + THREADS_MAX);
