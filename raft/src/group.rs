@@ -327,9 +327,14 @@ impl Group {
 
     /// Stops the replica as an internal failure would. It stays stopped until the node reopens the group.
     pub async fn halt(&self) {
-        if let Err(error) = self.raft().shutdown().await {
-            tracing::warn!(group = %self.id(), %error, "a raft group ended in a panic");
-        }
+        // openraft panics in later calls if its shutdown is dropped half way.
+        let (group, raft) = (self.id(), self.raft().clone());
+        let shutdown = async move {
+            if let Err(error) = raft.shutdown().await {
+                tracing::warn!(%group, %error, "a raft group ended in a panic");
+            }
+        };
+        self.inner.published.tasks.complete(shutdown).await;
     }
 
     /// Watches the role and the members.

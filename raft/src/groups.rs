@@ -330,9 +330,7 @@ impl RaftGroups {
             }
         };
         let reservation = Reservation { inner: &self.inner, group, becomes: None };
-        if let Err(error) = closing.raft().shutdown().await {
-            tracing::warn!(%group, %error, "a raft group ended in a panic");
-        }
+        closing.halt().await;
         closing.published().ended().await;
         Ok(reservation)
     }
