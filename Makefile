@@ -50,6 +50,7 @@ check: bootstrap
 	  tests/clients/python/backup_transactions.py tests/clients/python/archive*.py \
 	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
 	  tests/clients/python/share_*.py \
+	  tests/clients/python/quota_*.py \
 	  tests/clients/python/transaction_queues.py \
 	  tests/clients/python/transaction_streams.py \
 	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \

@@ -7,6 +7,7 @@ mod late_end;
 mod messages;
 mod nats;
 mod order;
+mod quotas;
 mod redis;
 mod shares;
 mod streams;
