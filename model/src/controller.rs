@@ -16,6 +16,7 @@ pub mod operations;
 pub mod partitions;
 mod placement;
 pub mod producer_ids;
+pub mod quotas;
 pub mod replicas;
 pub mod retired;
 pub mod sections;
@@ -45,6 +46,7 @@ pub use operations::{Duty, Operate, Operation, OperationKind, OperationState, Pr
 pub use partitions::{CreatePartitions, MorePartitions};
 pub use placement::{Placing, Terms};
 pub use producer_ids::{AllocateProducerIds, ProducerIdBlock};
+use quotas::QuotaChange;
 pub use replicas::{AlterReplicas, Partition, ReplicaChange, ReportReplicas, Wanted};
 pub use retired::Retirements;
 pub use sections::ArchiveSettings;
@@ -99,6 +101,7 @@ pub enum Command {
     Secure(Named<Vec<SecurityChange>>),
     SwitchStreams(Named<StreamSwitch>),
     SetArchive(Named<ArchiveSettings>),
+    SetQuotas(Named<Vec<QuotaChange>>),
 }
 
 /// The reply to the proposer of a command.
@@ -123,7 +126,7 @@ pub enum Outcome {
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade, Begin, Secure, SwitchStreams and SetArchive.
+    /// Upgrade, Begin, Secure, SwitchStreams, SetArchive and SetQuotas.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -293,6 +296,7 @@ impl Image {
             Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
             Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),
             Command::SetArchive(Named(settings)) => (self.set_archive(settings), Outcome::Each(vec![Ok(())])),
+            Command::SetQuotas(Named(changes)) => any_ok(self.set_quotas(changes), Outcome::Each),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

@@ -142,6 +142,7 @@ bugs! {
     LastGenerationPruned = "a generation is pruned by its age alone, though no whole one follows it (the archive is left without a point)",
     GapJoined = "a cut that begins after the archive's end is joined to the earlier pieces (the purged entries are in no point)",
     PointBuildsOnUnapplied = "a point builds on entries that a partial point holds beyond the applied ones (a later leader has overruled them)",
+    MeterPerConnection = "each connection has a meter of its own (a client multiplies its quota by connecting again)",
 }
 
 impl Bug {

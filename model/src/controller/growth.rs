@@ -122,6 +122,11 @@ impl Image {
                     0
                 }
             }
+            Command::SetQuotas(Named(changes)) => changes
+                .iter()
+                .filter(|change| change.sets_any())
+                .map(|change| FRAME_BYTES + stored(&Named(change)))
+                .sum(),
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)
@@ -328,6 +333,7 @@ impl Command {
                 each(1)
             }
             Command::Secure(Named(changes)) => each(changes.len()),
+            Command::SetQuotas(Named(changes)) => each(changes.len()),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),
             Command::DeleteTopics(delete) => Outcome::Deleted(delete.topics.iter().map(|_| Err(error())).collect()),
             Command::Operate(_) => Outcome::Operation(Err(error())),

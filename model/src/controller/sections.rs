@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Image;
+use super::quotas::Quotas;
 use super::security::Security;
 use super::topology::{Origin, SubjectStream};
 use crate::named::is_default;
@@ -34,6 +35,9 @@ pub struct Sections {
     /// `None` until the archive is first turned on. Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<ArchiveSettings>,
+    /// Storage level 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub quotas: Arc<Quotas>,
 }
 
 /// How often the archive gets a point, and how far back its points reach. Its place is a setting of the nodes.

@@ -57,7 +57,7 @@ impl controller::Command {
             Self::Begin(_) => V1,
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::SwitchStreams(_) => V4,
-            Self::SetArchive(_) => V5,
+            Self::SetArchive(_) | Self::SetQuotas(_) => V5,
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),

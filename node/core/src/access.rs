@@ -1,4 +1,4 @@
-//! Who is at a door, and what that caller may do: TLS, logins, roles, rules and the audit log.
+//! Who is at a door, and what that caller may do: TLS, logins, roles, rules, quotas and the audit log.
 //! Invariant: every judgement reads the image anew, so a change holds at once on each node that has applied it.
 //! Never: changes security, which `cluster::security` does, or speaks a protocol.
 mod audit;
@@ -16,6 +16,7 @@ mod need;
 pub mod passwords;
 mod permit;
 mod question;
+mod quota;
 mod remedy;
 mod rights;
 mod strict;
@@ -49,6 +50,8 @@ pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, pla
 pub use need::{AccessKind, RequiredAccess};
 pub use permit::*;
 pub use question::CheckedResource;
+pub(crate) use quota::Meters;
+pub use quota::{Meter, Rate, Throttle};
 pub(crate) use remedy::{Remedy, argument, remedies};
 pub use rights::{GroupName, TransactionalId};
 pub use verdict::AccessDecision;
@@ -109,6 +112,7 @@ struct Inner {
     expressions: expressions::Expressions,
     missing_rights: missing_rights::MissingRights,
     audit: audit::Audit,
+    meters: Arc<Meters>,
 }
 
 impl Deref for Access {
@@ -136,11 +140,16 @@ impl Access {
             expressions: expressions::Expressions::default(),
             missing_rights: missing_rights::MissingRights::default(),
             audit: audit::Audit::default(),
+            meters: Arc::default(),
         })))
     }
 
     pub fn settings(&self) -> &config::Security {
         &self.0.config
+    }
+
+    pub(crate) fn meters(&self) -> &Arc<Meters> {
+        &self.0.meters
     }
 
     /// What the cluster requires. The image of a starting node is empty or old, and yields to its folder's record.
@@ -227,12 +236,15 @@ impl Access {
         }
     }
 
-    /// Follows the changes of security: records the switches on `disk`, and wakes the connections.
+    /// Follows the changes of security and quotas: records the switches on `disk`, and wakes the connections.
     pub(crate) async fn follow(self, disk: Arc<dyn storage::Engine>) {
         let mut images = self.image_watch();
         let mut recorded = self.0.recorded;
         loop {
-            let security = images.borrow_and_update().security().clone();
+            let image = images.borrow_and_update().clone();
+            self.0.meters.follow(image.quotas());
+            let security = image.security().clone();
+            drop(image);
             if security.changes > recorded.changes && security.switches != recorded.switches {
                 recorded = Recorded { changes: security.changes, switches: security.switches };
                 if let Err(error) = storage::switches::write(disk.as_ref(), recorded) {

@@ -11,9 +11,9 @@ use std::sync::atomic::AtomicU64;
 use model::NodeId;
 use model::controller::security::{Kind, Operation, Resource};
 use node_core::DoorContext;
-use node_core::access::{Access, Action, Caller, Guarded, Permit};
+use node_core::access::{Access, Action, Caller, Guarded, Meter, Permit};
 use node_core::base::Base;
-use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection, TokenBucket};
+use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection};
 use node_core::config::{ExtraListener, Limits};
 use node_core::groups::Groups;
 use node_core::listening::{Budget, ClientListener};
@@ -113,7 +113,7 @@ struct Client {
     extra_listener: Option<Arc<ExtraListener>>,
     peer: SocketAddr,
     /// Limits how many topics this connection may auto-create.
-    topics: TokenBucket,
+    topics: Meter,
     /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
     /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
@@ -135,7 +135,7 @@ impl Client {
             via,
             extra_listener: stream.extra_listener(),
             peer,
-            topics: rooms.cluster.token_bucket(),
+            topics: rooms.cluster.auto_create_meter(),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
             refusals: Default::default(),

@@ -1,6 +1,6 @@
 //! The other end of a client's connection, from its first bytes on: whether it speaks TLS, and who it is.
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::Access;
 use super::decision_cache::DecisionCache;
+use super::quota::Throttle;
 use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
 use crate::seams::Stream;
@@ -49,6 +50,11 @@ impl Principal {
         }
     }
 
+    /// The name under which quotas hold; `None` for the node token, which has none.
+    pub(crate) fn quota_user(&self) -> Option<&str> {
+        (*self != Self::Owner).then(|| self.name())
+    }
+
     /// Whether requiring logins refuses this principal.
     pub fn lacks_login(&self) -> bool {
         matches!(self, Self::Anonymous | Self::Configured(_))
@@ -77,6 +83,8 @@ pub struct Caller {
     /// The name in a certificate that `tls.client_ca` has signed.
     pub(super) certified: Option<String>,
     pub(super) decisions: Arc<Mutex<DecisionCache>>,
+    /// The throttle of a connection that is in the register.
+    pub(crate) throttle: Arc<OnceLock<Throttle>>,
 }
 
 impl Caller {
@@ -90,6 +98,7 @@ impl Caller {
             is_encrypted: false,
             certified: None,
             decisions: Arc::default(),
+            throttle: Arc::default(),
         }
     }
 
@@ -128,6 +137,7 @@ impl Access {
             is_encrypted: false,
             certified: None,
             decisions: Arc::default(),
+            throttle: Arc::default(),
         };
         let within = self.settings().handshake_timeout;
         if !begins_tls(&mut stream, within).await? {
@@ -159,6 +169,15 @@ impl Access {
     pub fn user(&self, caller: &Caller) -> Option<Arc<User>> {
         let Principal::User { name, id } = &caller.principal else { return None };
         self.image.borrow().security().users.get(name).filter(|user| user.id == *id).cloned()
+    }
+
+    /// The throttle of the caller's connection. A caller of the admin port gets one for its user.
+    pub fn throttle_of(&self, caller: &Caller) -> Throttle {
+        caller.throttle.get().cloned().unwrap_or_else(|| {
+            let throttle = Throttle::new(self.meters().clone());
+            throttle.set_user(caller.principal.quota_user());
+            throttle
+        })
     }
 
     /// The only `user_id` that the caller's records may carry; `None` if they may carry any.

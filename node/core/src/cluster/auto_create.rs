@@ -1,10 +1,11 @@
-//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and token
-//! buckets per connection and per node limit the rate. The caller never waits: the client retries.
+//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and
+//! meters per connection and per node limit the rate. The caller never waits: the client retries.
 //! Bounded by `WAITING_MAX` names of at most 249 bytes.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::TopicId;
+use model::controller::quotas::QUOTA_UNIT;
 use model::controller::security::Resource;
 use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
 use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
@@ -13,57 +14,35 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{AutoCreation, Cluster};
-use crate::access::{Caller, Create, Permit};
+use crate::access::{Caller, Create, Meter, Permit};
 use crate::seams::Stop;
 
 /// Names that wait for the controller.
 const WAITING_MAX: usize = 1024;
 /// The limits on new topics for one connection and for the node.
-const CONNECTION: Limit = Limit { rate: 20.0, burst: 100.0 };
-const NODE: Limit = Limit { rate: 100.0, burst: 500.0 };
+const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
+const NODE: Limit = Limit { rate: 100, burst: 500 };
 /// How long a refused name is not tried again.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 /// The delay after the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
 
-#[derive(Clone, Copy)]
 struct Limit {
     /// Topics per second.
-    rate: f64,
-    burst: f64,
+    rate: u64,
+    burst: u64,
 }
 
-/// How many topics one connection, or the node, may still create.
-pub struct TokenBucket(Mutex<Bucket>);
-
-struct Bucket {
-    rate: f64,
-    burst: f64,
-    tokens: f64,
-    filled: Instant,
-}
-
-impl TokenBucket {
-    fn new(Limit { rate, burst }: Limit) -> Self {
-        Self(Mutex::new(Bucket { rate, burst, tokens: burst, filled: Instant::now() }))
-    }
-
-    fn take(&self) -> bool {
-        let mut bucket = self.0.lock();
-        let gained = bucket.filled.elapsed().as_secs_f64() * bucket.rate;
-        bucket.filled = Instant::now();
-        bucket.tokens = (bucket.tokens + gained).min(bucket.burst);
-        let has = bucket.tokens >= 1.0;
-        if has {
-            bucket.tokens -= 1.0;
-        }
-        has
+impl Limit {
+    fn meter(self) -> Meter {
+        // The first topic of a burst needs no savings.
+        Meter::new(self.rate * QUOTA_UNIT, Duration::from_millis((self.burst - 1) * 1_000 / self.rate))
     }
 }
 
 /// The names of topics that wait for their creation.
 pub(super) struct PendingTopics {
-    node: TokenBucket,
+    node: Meter,
     names: Mutex<Names>,
     arrived: Notify,
 }
@@ -77,10 +56,10 @@ struct Names {
 
 impl PendingTopics {
     pub(super) fn new() -> Self {
-        Self { node: TokenBucket::new(NODE), names: Mutex::default(), arrived: Notify::new() }
+        Self { node: NODE.meter(), names: Mutex::default(), arrived: Notify::new() }
     }
 
-    fn request(&self, topic: &str, connection: &TokenBucket) -> AutoCreation {
+    fn request(&self, topic: &str, connection: &Meter) -> AutoCreation {
         let mut names = self.names.lock();
         if names.waiting.contains(topic) || names.under_way.contains(topic) {
             return AutoCreation::Pending;
@@ -88,7 +67,8 @@ impl PendingTopics {
         if names.refused.get(topic).is_some_and(|at| at.elapsed() < REFUSED_FOR) {
             return AutoCreation::Refused;
         }
-        if names.waiting.len() >= WAITING_MAX || !connection.take() || !self.node.take() {
+        let take = |meter: &Meter| meter.reserve(Duration::ZERO).is_some();
+        if names.waiting.len() >= WAITING_MAX || !take(connection) || !take(&self.node) {
             return AutoCreation::Later;
         }
         names.waiting.insert(topic.to_owned());
@@ -118,9 +98,9 @@ impl PendingTopics {
 
 impl Cluster {
     /// Asks for a topic on a client's first use. Never waits: names are merged and created in bounded entries, the
-    /// client asks again. `bucket` belongs to the client's connection. The name must be legal. Refused while this node
+    /// client asks again. `meter` belongs to the client's connection. The name must be legal. Refused while this node
     /// hosts as many replicas as its memory is meant for.
-    pub fn auto_create(&self, caller: &Caller, topic: &str, bucket: &TokenBucket) -> AutoCreation {
+    pub fn auto_create(&self, caller: &Caller, topic: &str, meter: &Meter) -> AutoCreation {
         if !self.config.auto_create.enabled || !self.image().auto_creates_topics(Some(self.node_id())) {
             return AutoCreation::Disabled;
         }
@@ -130,12 +110,12 @@ impl Cluster {
         if self.router.replicas() >= self.config.limits.partitions_max {
             return AutoCreation::Refused;
         }
-        self.0.pending_topics.request(topic, bucket)
+        self.0.pending_topics.request(topic, meter)
     }
 
-    /// A bucket for one connection.
-    pub fn token_bucket(&self) -> TokenBucket {
-        TokenBucket::new(CONNECTION)
+    /// Limits the topics that one connection creates by using them.
+    pub fn auto_create_meter(&self) -> Meter {
+        CONNECTION.meter()
     }
 
     /// Creates the pending topics until `stop`.
@@ -194,17 +174,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ten_thousand_names_are_bounded() {
         let pending_topics = PendingTopics::new();
-        let bucket = TokenBucket::new(CONNECTION);
-        let requested: Vec<_> = (0..10_000).map(|name| pending_topics.request(&format!("t{name}"), &bucket)).collect();
+        let meter = CONNECTION.meter();
+        let requested: Vec<_> = (0..10_000).map(|name| pending_topics.request(&format!("t{name}"), &meter)).collect();
         let pending = requested.iter().filter(|request| **request == AutoCreation::Pending).count();
         assert_eq!(pending, 100);
         assert!(requested[100..].iter().all(|request| *request == AutoCreation::Later));
-        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending, "merged, at no cost");
+        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending, "merged, at no cost");
         assert_eq!(pending_topics.take().len(), AUTO_CREATED_PER_ENTRY_MAX);
-        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending, "under way");
+        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending, "under way");
         pending_topics.settle(vec!["t0".to_owned()]);
-        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Refused);
+        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Refused);
         tokio::time::sleep(Duration::from_secs(6)).await;
-        assert_eq!(pending_topics.request("t0", &bucket), AutoCreation::Pending);
+        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending);
     }
 }

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::GroupId;
+use model::controller::quotas::QuotaKey;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
-use crate::access::Caller;
+use crate::access::{Caller, Throttle};
 use crate::metrics::ListenerLabel;
 use crate::peer::channels::ChannelReport;
 use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
@@ -41,6 +42,7 @@ struct Open {
     channels: ChannelList,
     has_published: bool,
     meter: Arc<ByteMeter>,
+    throttle: Throttle,
     /// Rates count from the older sample to the present.
     older: Sample,
     newer: Sample,
@@ -78,10 +80,22 @@ impl Open {
     }
 }
 
+/// A limit of a user or a virtual host that allows no more on this node, in RabbitMQ's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LimitReached {
+    #[error("connection refused for user '{user}': user connection limit ({limit}) is reached")]
+    UserConnections { user: String, limit: u64 },
+    #[error("access to vhost '{vhost}' refused for user '{user}': connection limit ({limit}) is reached")]
+    VhostConnections { vhost: String, user: String, limit: u64 },
+    #[error("number of channels opened for user '{user}' has reached the maximum allowed user limit of ({limit})")]
+    Channels { user: String, limit: u64 },
+}
+
 /// A connection in the register.
 pub struct RegisteredConnection {
     cluster: Cluster,
     number: u64,
+    throttle: Throttle,
 }
 
 impl RegisteredConnection {
@@ -90,16 +104,47 @@ impl RegisteredConnection {
         self.number
     }
 
+    /// Follows the connection's login and name.
+    pub fn throttle(&self) -> &Throttle {
+        &self.throttle
+    }
+
     /// `None` once the node has closed the connection.
     fn with<T>(&self, work: impl FnOnce(&mut Open) -> T) -> Option<T> {
         self.cluster.0.connections.open.lock().get_mut(&self.number).map(work)
     }
 
-    /// Records whom the connection serves. `vhost` is empty in a protocol that has none.
-    pub fn note_login(&self, caller: &Caller, vhost: &str) {
-        self.with(|open| {
+    /// Records whom the connection serves, and takes a place among the connections of that user and of `vhost`, which
+    /// is empty in a protocol that has none.
+    ///
+    /// # Errors
+    /// No place is left; the connection stays what it was.
+    pub fn note_login(&self, caller: &Caller, vhost: &str) -> Result<(), LimitReached> {
+        let user = caller.principal.name();
+        let quotas = self.cluster.image().quotas().clone();
+        // A client that has yet to log in must get the chance.
+        let is_limited = caller.principal.quota_user().is_some() && self.cluster.access().admits(caller).is_ok();
+        let mut all = self.cluster.0.connections.open.lock();
+        if is_limited {
+            let is_full = |limit: u64, is_alike: &dyn Fn(&ConnectionReport) -> bool| {
+                let has_place = all.get(&self.number).is_some_and(|open| is_alike(&open.report.connection));
+                !has_place && all.values().filter(|open| is_alike(&open.report.connection)).count() as u64 >= limit
+            };
+            if let Some(limit) = quotas.vhost_limit(vhost, QuotaKey::MaxConnections)
+                && is_full(limit, &|other| other.vhost == vhost)
+            {
+                return Err(LimitReached::VhostConnections { vhost: vhost.to_owned(), user: user.to_owned(), limit });
+            }
+            if let Some(limit) = quotas.user_limit(user, QuotaKey::MaxConnections)
+                && is_full(limit, &|other| other.user == user)
+            {
+                return Err(LimitReached::UserConnections { user: user.to_owned(), limit });
+            }
+        }
+
+        if let Some(open) = all.get_mut(&self.number) {
             let connection = &mut open.report.connection;
-            connection.user = caller.principal.name().to_owned();
+            connection.user = user.to_owned();
             connection.vhost = vhost.to_owned();
             if caller.is_encrypted() {
                 connection.client.insert("tls".to_owned(), "yes".to_owned());
@@ -107,12 +152,16 @@ impl RegisteredConnection {
             if open.report.is_open_amqp() {
                 self.cluster.0.connections.amqp_opened.fetch_add(1, Ordering::Relaxed);
             }
-        });
+        }
+        self.throttle.set_user(caller.principal.quota_user());
+        caller.throttle.get_or_init(|| self.throttle.clone());
+        Ok(())
     }
 
     /// Records the client properties of AMQP, which may hold a name.
     pub fn set_properties(&self, properties: BTreeMap<String, String>) {
         self.with(|open| open.report.connection.client.extend(properties));
+        self.throttle.set_client_id(&self.name().unwrap_or_default());
     }
 
     /// The name that the client has given itself.
@@ -123,15 +172,29 @@ impl RegisteredConnection {
     /// An empty name removes the name.
     pub fn set_name(&self, name: &str) {
         let name = &name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
+        self.throttle.set_client_id(name);
         self.with(|open| match name {
             "" => open.report.connection.client.remove(NAME),
             name => open.report.connection.client.insert(NAME.to_owned(), name.to_owned()),
         });
     }
 
-    /// Lists a channel of the connection.
-    pub fn list_channel(&self, number: u16) -> ListedChannel {
-        self.with(|open| open.channels.add(number)).unwrap_or_default()
+    /// Lists a channel of the connection. It counts among its user's channels as long as the result lives.
+    ///
+    /// # Errors
+    /// The user has as many channels as it may.
+    pub fn list_channel(&self, caller: &Caller, number: u16) -> Result<ListedChannel, LimitReached> {
+        let quotas = self.cluster.image().quotas().clone();
+        let mut all = self.cluster.0.connections.open.lock();
+        if let Some(user) = caller.principal.quota_user()
+            && let Some(limit) = quotas.user_limit(user, QuotaKey::MaxChannels)
+        {
+            let of_user = all.values().filter(|open| open.report.connection.user == user);
+            if of_user.map(|open| open.channels.count() as u64).sum::<u64>() >= limit {
+                return Err(LimitReached::Channels { user: user.to_owned(), limit });
+            }
+        }
+        Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
     }
 
     /// Records the connection's first publish, from which on a disk alarm blocks it.
@@ -202,11 +265,21 @@ impl Cluster {
         let first = Sample::of(&meter, Instant::now());
         let (close, closed) = oneshot::channel();
         let channels = ChannelList::default();
-        let open = Open { report, channels, has_published: false, meter, older: first, newer: first, close };
+        let throttle = Throttle::new(self.access().meters().clone());
+        let open = Open {
+            report,
+            channels,
+            has_published: false,
+            meter,
+            throttle: throttle.clone(),
+            older: first,
+            newer: first,
+            close,
+        };
 
         let number = self.0.connections.last.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.connections.open.lock().insert(number, open);
-        (RegisteredConnection { cluster: self.clone(), number }, closed)
+        (RegisteredConnection { cluster: self.clone(), number, throttle }, closed)
     }
 
     /// Moves the start of the rates forward. Call it about once a second.

@@ -225,6 +225,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::Begin(_)
         | Command::SwitchStreams(_)
         | Command::SetArchive(_)
+        | Command::SetQuotas(_)
         | Command::Operate(_)
         | Command::Place { what: Placing::AlterReplicas(_) | Placing::ReplaceStore(_), .. } => true,
         Command::DeleteTopics(_)

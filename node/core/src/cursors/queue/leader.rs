@@ -12,7 +12,6 @@ mod deliveries;
 mod discovery;
 mod length;
 mod letters;
-mod pace;
 mod peek;
 mod pending;
 mod push;

@@ -15,9 +15,9 @@ use model::planted::{self, Bug};
 
 use self::line::Line;
 use super::Now;
-use super::pace::Pace;
 use super::shown::Shown;
 use super::strays::Strays;
+use crate::base::Pace;
 use crate::cursors::queue::standing::Place;
 use crate::peer::channels::ConsumerKey;
 use crate::peer::queues::{Attachment, Settled};

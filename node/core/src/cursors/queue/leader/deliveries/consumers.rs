@@ -7,9 +7,9 @@ use model::cursor::ackset::{AckSet, ConsumerId};
 use model::planted::{self, Bug};
 
 use super::{Consumer, Deliveries, Gateway, Phase, StaleAttachment};
+use crate::base::Pace;
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::leader::Synced;
-use crate::cursors::queue::leader::pace::Pace;
 use crate::cursors::queue::standing::{Places, Standing};
 use crate::cursors::types::CREDIT_MAX;
 use crate::peer::queues::{Attachment, ConsumerState};

@@ -1,0 +1,177 @@
+//! The table of quotas: who is limited, in what, and which entry holds for a client.
+//! Invariant: the table has no entry without a value. Values are thousandths, since named types hold no floats.
+mod change;
+mod section;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use change::QuotaChange;
+
+/// The stored value of 1.
+pub const QUOTA_UNIT: u64 = 1_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum QuotaName {
+    Named(String),
+    /// Everyone without an entry, each with a meter of its own.
+    Default,
+}
+
+/// Whom an entry limits: a user, a client id or both; or an address; or a virtual host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QuotaEntity {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<QuotaName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<QuotaName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<QuotaName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vhost: Option<String>,
+}
+
+impl QuotaEntity {
+    pub fn of_user(name: &str) -> Self {
+        Self { user: Some(QuotaName::Named(name.to_owned())), ..Self::default() }
+    }
+
+    pub fn of_vhost(name: &str) -> Self {
+        Self { vhost: Some(name.to_owned()), ..Self::default() }
+    }
+}
+
+/// As in `user 'ann', the default client id`.
+impl fmt::Display for QuotaEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let vhost = self.vhost.clone().map(QuotaName::Named);
+        let parts = [("user", &self.user), ("client id", &self.client_id), ("address", &self.ip), ("vhost", &vhost)];
+        let words = parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
+            QuotaName::Named(name) => Some(format!("{kind} '{name}'")),
+            QuotaName::Default => Some(format!("the default {kind}")),
+        });
+        f.write_str(&words.collect::<Vec<_>>().join(", "))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum QuotaKey {
+    ProducerByteRate,
+    ConsumerByteRate,
+    ControllerMutationRate,
+    /// Kept and shown, without an effect.
+    RequestPercentage,
+    ConnectionCreationRate,
+    MaxConnections,
+    MaxChannels,
+    MaxQueues,
+}
+
+impl QuotaKey {
+    pub const ALL: [Self; 8] = [
+        Self::ProducerByteRate,
+        Self::ConsumerByteRate,
+        Self::ControllerMutationRate,
+        Self::RequestPercentage,
+        Self::ConnectionCreationRate,
+        Self::MaxConnections,
+        Self::MaxChannels,
+        Self::MaxQueues,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ProducerByteRate => "producer_byte_rate",
+            Self::ConsumerByteRate => "consumer_byte_rate",
+            Self::ControllerMutationRate => "controller_mutation_rate",
+            Self::RequestPercentage => "request_percentage",
+            Self::ConnectionCreationRate => "connection_creation_rate",
+            Self::MaxConnections => "max-connections",
+            Self::MaxChannels => "max-channels",
+            Self::MaxQueues => "max-queues",
+        }
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|key| key.name() == name)
+    }
+
+    /// Whether this is one of RabbitMQ's limits. The other keys are Kafka's.
+    pub fn is_limit(self) -> bool {
+        matches!(self, Self::MaxConnections | Self::MaxChannels | Self::MaxQueues)
+    }
+}
+
+/// In thousandths.
+pub type QuotaValues = BTreeMap<QuotaKey, u64>;
+
+/// A stored value as clients see it.
+pub fn quota_value(thousandths: u64) -> f64 {
+    thousandths as f64 / QUOTA_UNIT as f64
+}
+
+/// Stored as a list, since the keys of a JSON object are strings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quotas(BTreeMap<QuotaEntity, QuotaValues>);
+
+impl Serialize for Quotas {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Quotas {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(Vec::<(QuotaEntity, QuotaValues)>::deserialize(deserializer)?.into_iter().collect()))
+    }
+}
+
+impl Quotas {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &QuotaValues)> {
+        self.0.iter()
+    }
+
+    /// The thousandths that exactly this entity has.
+    pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<u64> {
+        self.0.get(entity)?.get(&key).copied()
+    }
+
+    /// The entry that holds for a client, and its thousandths. The order is Kafka's: the user, the default user, no
+    /// user; and within each the client id, the default id, none.
+    pub fn of_client(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<(QuotaEntity, u64)> {
+        let with_user = |user: Option<QuotaName>| {
+            choices(client_id).map(|client_id| QuotaEntity { user: user.clone(), client_id, ..QuotaEntity::default() })
+        };
+        self.first(choices(user).into_iter().flat_map(with_user), key)
+    }
+
+    /// The entry that limits the new connections of an address, and its thousandths.
+    pub fn of_address(&self, ip: &str) -> Option<(QuotaEntity, u64)> {
+        let entities = choices(ip).map(|ip| QuotaEntity { ip, ..QuotaEntity::default() });
+        self.first(entities.into_iter(), QuotaKey::ConnectionCreationRate)
+    }
+
+    pub fn user_limit(&self, user: &str, key: QuotaKey) -> Option<u64> {
+        let entities = choices(user).map(|user| QuotaEntity { user, ..QuotaEntity::default() });
+        self.first(entities.into_iter(), key).map(|(_, thousandths)| thousandths / QUOTA_UNIT)
+    }
+
+    pub fn vhost_limit(&self, vhost: &str, key: QuotaKey) -> Option<u64> {
+        self.get(&QuotaEntity::of_vhost(vhost), key).map(|thousandths| thousandths / QUOTA_UNIT)
+    }
+
+    fn first(&self, mut entities: impl Iterator<Item = QuotaEntity>, key: QuotaKey) -> Option<(QuotaEntity, u64)> {
+        entities.find_map(|entity| self.get(&entity, key).map(|thousandths| (entity, thousandths)))
+    }
+}
+
+/// The parts of an entity that match `name`, the closest first.
+fn choices(name: &str) -> [Option<QuotaName>; 3] {
+    [Some(QuotaName::Named(name.to_owned())), Some(QuotaName::Default), None]
+}

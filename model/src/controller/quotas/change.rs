@@ -1,0 +1,133 @@
+//! A change of one entry of the table, and the checks of what clients ask for. Only the proposer checks.
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{QUOTA_UNIT, QuotaEntity, QuotaKey, QuotaName, quota_value};
+use crate::controller::{Code, Error};
+use crate::limits::NAME_BYTES_MAX;
+
+/// Keys that are left out stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaChange {
+    pub(super) entity: QuotaEntity,
+    /// In thousandths; `None` removes the key.
+    pub(super) values: BTreeMap<QuotaKey, Option<u64>>,
+}
+
+impl QuotaChange {
+    /// Sets the named keys. `None` removes a key, and so does a negative value of one of RabbitMQ's limits.
+    ///
+    /// # Errors
+    /// `InvalidRequest`, with words that name the entity, key or value.
+    pub fn new<'a>(
+        entity: QuotaEntity,
+        asked: impl IntoIterator<Item = (&'a str, Option<f64>)>,
+    ) -> Result<Self, Error> {
+        let entity = entity.checked()?;
+        let mut values = BTreeMap::new();
+        for (name, value) in asked {
+            let Some(key) = QuotaKey::named(name).filter(|key| entity.takes(*key)) else {
+                let known: Vec<_> = entity.keys().map(QuotaKey::name).collect();
+                return Err(invalid(format!("'{name:.100}' is no quota of {entity}: use {}", known.join(", "))));
+            };
+            let value = value.filter(|value| !(key.is_limit() && *value < 0.0));
+            if values.insert(key, value.map(|value| thousandths(key, value)).transpose()?).is_some() {
+                return Err(invalid(format!("{name} is given twice")));
+            }
+        }
+        Ok(Self { entity, values })
+    }
+
+    /// Removes every key of the entity.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn removal(entity: QuotaEntity) -> Result<Self, Error> {
+        let entity = entity.checked()?;
+        Ok(Self { values: entity.keys().map(|key| (key, None)).collect(), entity })
+    }
+
+    /// The entity as the table has it.
+    pub fn entity(&self) -> &QuotaEntity {
+        &self.entity
+    }
+
+    pub(in crate::controller) fn sets_any(&self) -> bool {
+        self.values.values().any(Option::is_some)
+    }
+}
+
+/// For the audit log.
+impl fmt::Display for QuotaChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "change the quotas of {}:", self.entity)?;
+        self.values.iter().try_for_each(|(key, value)| match value {
+            Some(value) => write!(f, " {}={}", key.name(), quota_value(*value)),
+            None => write!(f, " {}=none", key.name()),
+        })
+    }
+}
+
+impl QuotaEntity {
+    /// Spells an address as the listeners do.
+    fn checked(mut self) -> Result<Self, Error> {
+        let kinds = [self.user.is_some() || self.client_id.is_some(), self.ip.is_some(), self.vhost.is_some()];
+        if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
+            return Err(invalid(
+                "a quota is for a user, a client id or both, or for an address, or for a virtual host",
+            ));
+        }
+        let names = [&self.user, &self.client_id].into_iter().filter_map(|name| match name {
+            Some(QuotaName::Named(name)) => Some(name),
+            Some(QuotaName::Default) | None => None,
+        });
+        if names.chain(&self.vhost).any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+            return Err(invalid(format!("the name in a quota must have 1 to {NAME_BYTES_MAX} bytes")));
+        }
+        if let Some(QuotaName::Named(ip)) = &mut self.ip {
+            let parsed = ip.parse::<IpAddr>().map_err(|_| invalid(format!("'{ip:.100}' is no IP address")))?;
+            *ip = parsed.to_canonical().to_string();
+        }
+        Ok(self)
+    }
+
+    fn keys(&self) -> impl Iterator<Item = QuotaKey> {
+        QuotaKey::ALL.into_iter().filter(|key| self.takes(*key))
+    }
+
+    fn takes(&self, key: QuotaKey) -> bool {
+        let is_user_alone = self.user.is_some() && self.client_id.is_none();
+        match key {
+            QuotaKey::ProducerByteRate
+            | QuotaKey::ConsumerByteRate
+            | QuotaKey::ControllerMutationRate
+            | QuotaKey::RequestPercentage => self.user.is_some() || self.client_id.is_some(),
+            QuotaKey::ConnectionCreationRate => self.ip.is_some(),
+            QuotaKey::MaxConnections => is_user_alone || self.vhost.is_some(),
+            QuotaKey::MaxChannels => is_user_alone,
+            QuotaKey::MaxQueues => self.vhost.is_some(),
+        }
+    }
+}
+
+/// A value beyond the range, such as Java's `Long.MAX_VALUE` for "no limit", becomes the largest that can be stored.
+fn thousandths(key: QuotaKey, value: f64) -> Result<u64, Error> {
+    let takes_fractions = matches!(key, QuotaKey::ControllerMutationRate | QuotaKey::RequestPercentage);
+    let least = match (takes_fractions, key.is_limit()) {
+        (true, _) => quota_value(1),
+        (false, true) => 0.0,
+        (false, false) => 1.0,
+    };
+    if !value.is_finite() || value < least || (!takes_fractions && value.fract() != 0.0) {
+        let kind = if takes_fractions { "a number" } else { "a whole number" };
+        return Err(invalid(format!("{} must be {kind} of at least {least}, not {value}", key.name())));
+    }
+    Ok((value * QUOTA_UNIT as f64).round() as u64)
+}
+
+fn invalid(why: impl Into<String>) -> Error {
+    Error::new(Code::InvalidRequest, why)
+}

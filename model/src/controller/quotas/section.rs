@@ -1,0 +1,52 @@
+//! The place of [`Quotas`] in the image. Only commands of storage level 5 fill the table, so what it adds to the apply
+//! of older commands changes no result that a release has made.
+use std::sync::Arc;
+
+use super::{QuotaChange, QuotaEntity, QuotaKey, Quotas};
+use crate::controller::{Code, Error, Image};
+use crate::limits::QUOTAS_MAX;
+
+impl Image {
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.settings.sections.quotas
+    }
+
+    pub(in crate::controller) fn set_quotas(&mut self, changes: Vec<QuotaChange>) -> Vec<Result<(), Error>> {
+        changes.into_iter().map(|change| self.set_quota(change)).collect()
+    }
+
+    fn set_quota(&mut self, change: QuotaChange) -> Result<(), Error> {
+        if let Some(vhost) = change.entity.vhost.as_ref().filter(|vhost| self.topology.vhost(vhost).is_none()) {
+            return Err(Error::new(Code::ResourceNotFound, format!("there is no virtual host '{vhost}'")));
+        }
+        let table = &self.quotas().0;
+        if change.sets_any() && table.len() >= QUOTAS_MAX && !table.contains_key(&change.entity) {
+            let why = format!("a cluster may have {QUOTAS_MAX} entries of quotas: remove some, or use a default");
+            return Err(Error::new(Code::PolicyViolation, why));
+        }
+        self.put_quota(change);
+        Ok(())
+    }
+
+    /// Limits end with their user or virtual host, as in RabbitMQ. A user's rates stay, as in Kafka.
+    pub(in crate::controller) fn drop_limits_of(&mut self, entity: QuotaEntity) {
+        if self.quotas().0.contains_key(&entity) {
+            let values = QuotaKey::ALL.into_iter().filter(|key| key.is_limit()).map(|key| (key, None)).collect();
+            self.put_quota(QuotaChange { entity, values });
+        }
+    }
+
+    fn put_quota(&mut self, change: QuotaChange) {
+        let table = &mut Arc::make_mut(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections).quotas).0;
+        let mut values = table.remove(&change.entity).unwrap_or_default();
+        for (key, value) in change.values {
+            match value {
+                Some(value) => values.insert(key, value),
+                None => values.remove(&key),
+            };
+        }
+        if !values.is_empty() {
+            table.insert(change.entity, values);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! One rate that connections share: it allows a burst and any debt, and deals out turns while it is in debt.
+//! Invariant: connections go on in the order in which they began to wait, and one that has gone holds nobody up.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::Pace;
+
+/// A quota allows what this time is worth at once.
+pub(super) const BURST: Duration = Duration::from_secs(1);
+/// The head start of a connection over the next in line, in which it can spend. If it spends nothing, the time is not
+/// lost: it adds to the burst.
+const HEAD_START: Duration = Duration::from_millis(10);
+/// The head starts that fit into a burst.
+const HEAD_STARTS_MAX: usize = (BURST.as_millis() / HEAD_START.as_millis()) as usize;
+/// How long a connection may take to use its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub struct Meter {
+    began: Instant,
+    state: Mutex<State>,
+}
+
+struct State {
+    pace: Pace,
+    /// The tickets of the connections that wait.
+    line: BTreeSet<u64>,
+}
+
+impl Meter {
+    pub(crate) fn new(thousandths: u64, burst: Duration) -> Self {
+        let state = State { pace: Pace::with_burst(thousandths, burst), line: BTreeSet::new() };
+        Self { began: Instant::now(), state: Mutex::new(state) }
+    }
+
+    fn now_ms(&self) -> i64 {
+        i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Spends 1 and returns the debt before it, unless that debt is above `patience`.
+    pub(crate) fn reserve(&self, patience: Duration) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let debt = state.pace.until_saved(self.now_ms(), Duration::ZERO);
+        if debt > patience {
+            return None;
+        }
+        state.pace.charge(self.now_ms(), 1);
+        Some(debt)
+    }
+
+    pub(super) fn set_rate(&self, thousandths: u64) {
+        self.state.lock().pace.set_rate(self.now_ms(), thousandths);
+    }
+
+    /// Whether a new meter would do the same.
+    pub(super) fn is_rested(&self) -> bool {
+        self.state.lock().pace.until_saved(self.now_ms(), BURST).is_zero()
+    }
+}
+
+/// One connection's use of a meter.
+pub(super) struct Account {
+    meter: Arc<Meter>,
+    ticket: Option<u64>,
+    /// Until then the connection may spend once, whatever others spend meanwhile.
+    turn_ends: Option<Instant>,
+}
+
+impl Account {
+    pub(super) fn new(meter: Arc<Meter>) -> Self {
+        Self { meter, ticket: None, turn_ends: None }
+    }
+
+    /// Returns the meter's debt.
+    pub(super) fn spend(&mut self, amount: u64) -> Duration {
+        self.turn_ends = None;
+        let mut state = self.meter.state.lock();
+        let now_ms = self.meter.now_ms();
+        state.pace.charge(now_ms, amount);
+        state.pace.until_saved(now_ms, Duration::ZERO)
+    }
+
+    /// How long the connection must wait at least. It stands in line until the answer is zero.
+    pub(super) fn delay(&mut self) -> Duration {
+        if self.turn_ends.is_some_and(|end| Instant::now() < end) {
+            return Duration::ZERO;
+        }
+
+        let mut state = self.meter.state.lock();
+        let ticket = self.ticket.unwrap_or_else(|| state.line.last().map_or(0, |last| last + 1));
+        let ahead = state.line.range(..ticket).take(HEAD_STARTS_MAX).count();
+        let delay = state.pace.until_saved(self.meter.now_ms(), HEAD_START * ahead as u32);
+        if !delay.is_zero() {
+            state.line.insert(ticket);
+            self.ticket = Some(ticket);
+        } else if self.ticket.take().is_some() {
+            state.line.remove(&ticket);
+            self.turn_ends = Some(Instant::now() + TURN_TIMEOUT);
+        }
+        delay
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            self.meter.state.lock().line.remove(&ticket);
+        }
+    }
+}
