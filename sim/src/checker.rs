@@ -64,6 +64,8 @@ pub mod queue_settled;
 pub mod queue_times;
 pub mod queue_unconfirmed;
 pub mod queues_drain;
+pub mod quota_holds;
+pub mod quota_serves;
 pub mod read_stays;
 pub mod ready;
 pub mod ready_serves;
@@ -169,6 +171,7 @@ pub const ALL: &[Checker] = &[
     ("S27 AbortedUnseen", transaction_aborted::check),
     ("S27 TransactionsWhole", transaction_whole::check),
     ("S27 OffsetsAgree", transaction_offsets::check),
+    ("S29 QuotaHolds", quota_holds::check),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),
@@ -179,6 +182,7 @@ pub const ALL: &[Checker] = &[
     ("L12 TtlsEnd", ttl_ends::check),
     ("L13 TransactionsEnd", transactions_end::check),
     ("L14 SharesDrain", shares_drain::check),
+    ("L16 QuotaServes", quota_serves::check),
 ];
 
 /// Whether `with` holds for more than half of `voters`.

@@ -63,6 +63,7 @@ pub const SOMETIMES: &[&str] = &[
     "lock renewed",
     "log cut back to a leader's",
     "message outlived a requeue storm",
+    "message passed under a quota",
     "consumer hung beyond its timeout",
     "publisher without confirms was held up",
     "move cancelled or replaced",

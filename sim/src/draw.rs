@@ -55,6 +55,8 @@ pub enum Workload {
     Shares,
     /// The nodes keep an archive in a store that fails, and its points are verified and restored.
     Archive,
+    /// Clients of Redis and AMQP share a quota, and keep reconnecting.
+    Quotas,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -69,7 +71,7 @@ impl Workload {
             Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
             Self::Restores => 40,
             Self::Probes | Self::Redis | Self::Library | Self::Nats | Self::Shares | Self::Archive => 33,
-            Self::Locks => 25,
+            Self::Locks | Self::Quotas => 25,
             // A run with logins has no upgrade, and hardly any damage.
             Self::Logins => 15,
         }
@@ -77,13 +79,16 @@ impl Workload {
 
     /// Whether a seed that draws only such workloads gets `log` too.
     fn needs_company(self) -> bool {
-        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares | Self::Archive)
+        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares | Self::Archive | Self::Quotas)
     }
 
     /// Whether its checkers hold while clocks differ by most of a minute. The delays and ages of other workloads may
     /// rightly be off by as much, which is longer than a run.
     fn bears_skew(self) -> bool {
-        matches!(self, Self::Locks | Self::Log | Self::Admins | Self::Backups | Self::Deposed | Self::Archive)
+        matches!(
+            self,
+            Self::Locks | Self::Log | Self::Admins | Self::Backups | Self::Deposed | Self::Archive | Self::Quotas
+        )
     }
 }
 
@@ -156,7 +161,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Nats => seed > 1_000_000 && !is_closed,
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
-        Workload::Transactions | Workload::Shares | Workload::Archive => false,
+        Workload::Transactions | Workload::Shares | Workload::Archive | Workload::Quotas => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -11,6 +11,7 @@ pub mod nats;
 pub mod operation;
 pub mod probes;
 pub mod queues;
+pub mod quotas;
 pub mod rights;
 pub mod shares;
 pub mod streams;

@@ -16,6 +16,7 @@ pub mod probes;
 pub mod process;
 pub mod produce;
 pub mod queues;
+mod quotas;
 pub mod read;
 pub mod shares;
 pub mod streams;
@@ -145,6 +146,9 @@ pub async fn run(
             }
             Workload::Restores => {
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
+            }
+            Workload::Quotas => {
+                tasks.spawn_local(quotas::run(seed, calls.clone(), history.clone()));
             }
             Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
             Workload::Backups | Workload::Deposed | Workload::Grants | Workload::Archive => {}

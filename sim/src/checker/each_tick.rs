@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::backup_covers::BackupCovers;
 use super::clock_outvoted::ClockOutvoted;
 use super::deposed_refuses::DeposedRefuses;
+use super::quota_holds;
 use super::share_leaders::ShareLeaders;
 use super::stored_read::StoredIsRead;
 use super::streams_agree::StreamsAgree;
@@ -38,6 +39,7 @@ impl EachTick {
         self.stored.look(at, views, history);
         self.backups.look(at, views, history);
         self.streams.look(at, views, history);
+        quota_holds::look(at, views, history);
         if let Some(deposed) = &mut self.deposed {
             deposed.look(at, views, history);
         }

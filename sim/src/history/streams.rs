@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::stream::Id;
 
 use super::locks::Locks;
+use super::quotas::Quotas;
 
 /// The group with a delivery limit and dead letters, and the one that is ordered by key.
 pub const LIMITED: &str = "limited";
@@ -115,6 +116,8 @@ pub struct Streams {
     pub is_played: bool,
     /// The workload `locks`.
     pub locks: Locks,
+    /// The workload `quotas`.
+    pub quotas: Quotas,
 }
 
 impl Entry {

@@ -72,7 +72,7 @@ async fn count(connection: &mut Connection, queue: &str) -> anyhow::Result<usize
 }
 
 /// Publishes a message, and fails unless it is confirmed.
-async fn publish(connection: &mut Connection, queue: &str, body: &[u8]) -> anyhow::Result<()> {
+pub async fn publish(connection: &mut Connection, queue: &str, body: &[u8]) -> anyhow::Result<()> {
     publish_with(connection, queue, &Properties::default(), body).await
 }
 

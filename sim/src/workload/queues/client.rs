@@ -82,6 +82,16 @@ impl Connection {
 
     /// Like [`Self::open_as`], without a deadline. A final refusal is [`AccessError::WrongLogin`].
     pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
+        Self::connect(node, password, TableBuilder::default()).await
+    }
+
+    /// Like [`Self::open`], with a `connection_name`.
+    pub async fn open_named(node: u32, name: &str) -> anyhow::Result<Self> {
+        let properties = TableBuilder::default().put("connection_name", &Value::text(name));
+        timeout(DEADLINE, Self::connect(node, Password::WORKLOAD, properties)).await?
+    }
+
+    async fn connect(node: u32, password: Password, properties: TableBuilder) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
             stream,
@@ -95,7 +105,7 @@ impl Connection {
         this.answer().await?;
         let capabilities = TableBuilder::default().put("authentication_failure_close", &Value::Bool(true)).build()?;
         let start_ok = connection::StartOk {
-            client_properties: TableBuilder::default().put("capabilities", &Value::Table(capabilities)).build()?,
+            client_properties: properties.put("capabilities", &Value::Table(capabilities)).build()?,
             mechanism: short("PLAIN"),
             response: password.plain().into(),
             locale: short("en_US"),

@@ -1,0 +1,13 @@
+//! L16: a rate only delays. After healing, each client under a quota finishes its round of writes, and reads every
+//! message that was confirmed to it, in a time that half of its rate would suffice for.
+
+use std::collections::BTreeSet;
+
+use crate::history::History;
+
+pub fn check(history: &History) -> Vec<String> {
+    let words = |(door, unread): (&&str, &BTreeSet<usize>)| {
+        format!("the client of {door} starves or has lost messages; it has yet to read {unread:?}")
+    };
+    history.streams.quotas.unfinished.iter().map(words).collect()
+}
