@@ -2,6 +2,8 @@
 //! Invariant: the table has no entry without a value. Values are thousandths, since named types hold no floats.
 mod change;
 mod section;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -107,9 +109,9 @@ impl QuotaKey {
 /// In thousandths.
 pub type QuotaValues = BTreeMap<QuotaKey, u64>;
 
-/// A stored value as clients see it.
+/// A stored value as clients see it. The largest stands for Java's `Long.MAX_VALUE`, which people use for "no limit".
 pub fn quota_value(thousandths: u64) -> f64 {
-    thousandths as f64 / QUOTA_UNIT as f64
+    if thousandths == u64::MAX { i64::MAX as f64 } else { thousandths as f64 / QUOTA_UNIT as f64 }
 }
 
 /// Stored as a list, since the keys of a JSON object are strings.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::balance::Move;
+use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
 use model::controller::sections::ArchiveSettings;
 use model::controller::topology::{ExchangeSpec, StreamSwitch, TopologyChange};
 use model::controller::{
@@ -19,6 +20,23 @@ use super::topology::binding;
 use super::{check, pin, replica, variants};
 
 pub(super) const TOPIC: TopicId = TopicId([7; 16]);
+
+/// Every key, every part of an entity, and a removal.
+pub(super) fn quota_changes() -> Vec<QuotaChange> {
+    let client = QuotaEntity { client_id: Some(QuotaName::Default), ..QuotaEntity::of_user("ann") };
+    let address = QuotaEntity { ip: Some(QuotaName::Named("192.0.2.1".to_owned())), ..QuotaEntity::default() };
+    let change = |entity, keys: &[QuotaKey], value| {
+        QuotaChange::new(entity, keys.iter().map(|key| (key.name(), value))).unwrap()
+    };
+    vec![
+        change(client.clone(), &[QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate], Some(1_024.0)),
+        change(client, &[QuotaKey::ControllerMutationRate, QuotaKey::RequestPercentage], Some(0.5)),
+        change(address, &[QuotaKey::ConnectionCreationRate], Some(10.0)),
+        change(QuotaEntity::of_user("bob"), &[QuotaKey::MaxChannels], Some(0.0)),
+        change(QuotaEntity::of_user("bob"), &[QuotaKey::ProducerByteRate], None),
+        change(QuotaEntity::of_vhost("/"), &[QuotaKey::MaxConnections, QuotaKey::MaxQueues], Some(3.0)),
+    ]
+}
 
 pub(super) fn nodes(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
     numbers.into_iter().map(NodeId).collect()
@@ -119,6 +137,7 @@ fn commands() {
             Secure: Command::Secure(Named(super::security::changes()));
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
             SetArchive: Command::SetArchive(Named(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 }));
+            SetQuotas: Command::SetQuotas(Named(quota_changes()));
         });
     });
 }

@@ -10,13 +10,14 @@ use model::controller::sections::{ArchiveSettings, Sections};
 use model::controller::topology::Origin;
 use model::controller::topology::{Queue, VhostSnapshot};
 use model::controller::{
-    ConfigResource, ControllerMachine, CreatedTopic, Duty, Operation, OperationKind, OperationState, Partition,
+    Command, ConfigResource, ControllerMachine, CreatedTopic, Duty, Operation, OperationKind, OperationState, Partition,
 };
+use model::machine::{At, Out};
 use model::named::Named;
 use model::{GroupId, NodeId, StoreId};
 use storage::codec;
 
-use super::controller::{TOPIC, endpoint, one_move, texts};
+use super::controller::{TOPIC, endpoint, one_move, quota_changes, texts};
 use super::topology::{binding, exchange_spec, policy, queue_spec};
 use super::{at, check, pin, replica, variants};
 use crate::machine::Machine;
@@ -227,6 +228,15 @@ fn the_settings_of_the_archive() {
     let archive = Some(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 604_800_000 });
     let sections = Sections { archive, ..Sections::default() };
     check("5/archive-settings", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn quotas() {
+    let mut machine = ControllerMachine::new();
+    let at = At { index: 1, term: 1, leader_ts: 0 };
+    machine.apply(at, Command::SetQuotas(Named(quota_changes())), &mut Out::default());
+    let sections = Sections { quotas: machine.image().quotas().clone(), ..Sections::default() };
+    check("5/quotas", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }
 
 #[test]

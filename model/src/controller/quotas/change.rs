@@ -29,7 +29,7 @@ impl QuotaChange {
         let entity = entity.checked()?;
         let mut values = BTreeMap::new();
         for (name, value) in asked {
-            let Some(key) = QuotaKey::named(name).filter(|key| entity.takes(*key)) else {
+            let Some(key) = QuotaKey::named(name).filter(|key| value.is_none() || entity.takes(*key)) else {
                 let known: Vec<_> = entity.keys().map(QuotaKey::name).collect();
                 return Err(invalid(format!("'{name:.100}' is no quota of {entity}: use {}", known.join(", "))));
             };
@@ -113,17 +113,19 @@ impl QuotaEntity {
     }
 }
 
-/// A value beyond the range, such as Java's `Long.MAX_VALUE` for "no limit", becomes the largest that can be stored.
 fn thousandths(key: QuotaKey, value: f64) -> Result<u64, Error> {
     let takes_fractions = matches!(key, QuotaKey::ControllerMutationRate | QuotaKey::RequestPercentage);
-    let least = match (takes_fractions, key.is_limit()) {
-        (true, _) => quota_value(1),
-        (false, true) => 0.0,
-        (false, false) => 1.0,
-    };
-    if !value.is_finite() || value < least || (!takes_fractions && value.fract() != 0.0) {
+    let least = quota_value(if takes_fractions {
+        1
+    } else if key.is_limit() {
+        0
+    } else {
+        QUOTA_UNIT
+    });
+    let most = if key == QuotaKey::ConnectionCreationRate { i32::MAX.into() } else { i64::MAX };
+    if !(least..=most as f64).contains(&value) || (!takes_fractions && value.fract() != 0.0) {
         let kind = if takes_fractions { "a number" } else { "a whole number" };
-        return Err(invalid(format!("{} must be {kind} of at least {least}, not {value}", key.name())));
+        return Err(invalid(format!("{} must be {kind} from {least} to {most}, not {value}", key.name())));
     }
     Ok((value * QUOTA_UNIT as f64).round() as u64)
 }

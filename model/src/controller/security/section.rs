@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Grant, Security, SecurityChange};
+use crate::controller::quotas::QuotaEntity;
 use crate::controller::{Code, Error, Image, Snapshot};
 
 impl Image {
@@ -11,9 +12,17 @@ impl Image {
     }
 
     pub(in crate::controller) fn secure(&mut self, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
-        let apply = |change| match change {
+        let apply = |change: SecurityChange| match change {
             SecurityChange::PutGrant(Grant { place, .. }) if self.topology.vhost(&place.vhost).is_none() => {
                 Err(Error::new(Code::ResourceNotFound, format!("there is no virtual host '{}'", place.vhost)))
+            }
+            SecurityChange::RemoveUser(ref name) | SecurityChange::SetKeys { ref name, keys: None, .. } => {
+                let name = name.clone();
+                self.security_mut().apply(change)?;
+                if !self.security().users.contains_key(&name) {
+                    self.drop_limits_of(QuotaEntity::of_user(&name));
+                }
+                Ok(())
             }
             change => self.security_mut().apply(change),
         };

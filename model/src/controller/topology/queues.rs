@@ -10,6 +10,7 @@ use super::streams::TOPIC_CONFIGS;
 use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
 use crate::check;
 use crate::controller::placement::Terms;
+use crate::controller::quotas::QuotaKey;
 use crate::controller::topics::{CreateTopics, NewTopic};
 use crate::controller::{Code, Duty, Error, Image, Topic};
 use crate::exchange::{Args, Destination};
@@ -117,6 +118,12 @@ impl Image {
         // A declaration is retried after a lost reply. The retry must not bring back a queue that was deleted since.
         if self.was_deleted(topic) {
             return Ok(false);
+        }
+        if let Some(limit) = self.quotas().vhost_limit(vhost, QuotaKey::MaxQueues)
+            && known.queues.len() as u64 >= limit
+        {
+            let why = format!("cannot declare queue '{name}': queue limit in vhost '{vhost}' ({limit}) is reached");
+            return Err(TopologyError::Precondition(why));
         }
         let spec = known.metadata.typed(spec);
         let (made_topic, topic) = self.topic_for(vhost, &name, topic, &spec, terms)?;

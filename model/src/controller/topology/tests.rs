@@ -1,6 +1,7 @@
 //! The topology's rules one by one, and all of it under random commands.
 
 mod declared;
+mod quotas;
 mod sharing;
 mod strings;
 

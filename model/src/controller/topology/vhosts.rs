@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::name::check_name;
 use super::{DEFAULT_VHOST, EntityKind, QueueSpec, TopologyError, Vhost};
 use crate::controller::Image;
+use crate::controller::quotas::QuotaEntity;
 use crate::limits;
 use crate::size::stored;
 
@@ -94,6 +95,7 @@ impl Image {
             self.set_spares_classic(name, policy, false);
         }
         self.drop_grants_in(name);
+        self.drop_limits_of(QuotaEntity::of_vhost(name));
         Arc::make_mut(&mut self.topology).vhosts.remove(name);
         Ok(true)
     }
