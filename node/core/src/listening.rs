@@ -60,15 +60,17 @@ impl ClientListener {
                 Some(ended) = connections.join_next() => self.note_end(ended),
                 accepted = self.listener.accept() => match accepted {
                     Ok(mut stream) => {
+                        let Some(delay) = self.accept_delay(&mut stream, &refusals) else { continue };
                         let (registered, closed) = self.cluster.register_connection(self.label, &mut stream);
                         if let Some(place) = self.cluster.place_for_client() {
-                            connections.spawn(self.admit(&stop, place, closed, connection(stream, registered)));
+                            let connection = connection(stream, registered);
+                            connections.spawn(self.admit(&stop, place, delay, closed, connection));
                         } else {
                             self.note_refusal(&refusals);
                             if let Some(place) = refusals.place()
                                 && let Some(refusal) = refusal(stream, registered)
                             {
-                                connections.spawn(self.admit(&stop, place, closed, refusal));
+                                connections.spawn(self.admit(&stop, place, Duration::ZERO, closed, refusal));
                             }
                         }
                     }
@@ -89,6 +91,25 @@ impl ClientListener {
         }
     }
 
+    /// How long a new connection waits, in its own task, for its address's `connection_creation_rate`. `None` if it is
+    /// to be closed at once, before it takes a place.
+    fn accept_delay(&self, stream: &mut Stream, refusals: &Refusals) -> Option<Duration> {
+        if stream.is_in_process() {
+            return Some(Duration::ZERO);
+        }
+        let address = stream.peer_addr().ip();
+        let delay = self.cluster.access().meters().accept_delay(address);
+        if delay.is_none() {
+            // franz-go takes an orderly close for a failed login, and drops its records.
+            stream.reset_until();
+            if let Some(refused) = refusals.count("too fast") {
+                let listener = self.label.listener;
+                tracing::warn!(refused, %address, listener, "an address connects faster than its quota allows");
+            }
+        }
+        delay
+    }
+
     /// Serves a connection once the node is a member. Until then the node may take a closed cluster for open. It also
     /// knows no topic, and a producer that repeatedly gets "unknown topic" drops its records.
     /// `closed` drops the connection, unless its door has taken that over.
@@ -96,6 +117,7 @@ impl ClientListener {
         &self,
         stop: &Stop,
         place: OwnedSemaphorePermit,
+        delay: Duration,
         closed: oneshot::Receiver<String>,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
@@ -103,6 +125,9 @@ impl ClientListener {
         let stop = stop.clone();
         async move {
             let _place = place;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             let joined = tokio::select! {
                 joined = access.await_membership() => joined.is_ok(),
                 () = stop.stopped() => false,
@@ -119,7 +144,7 @@ impl ClientListener {
 
     fn note_refusal(&self, refusals: &Refusals) {
         self.cluster.metrics().connections_refused.get_or_create(&self.label).inc();
-        if let Some(refused) = refusals.count() {
+        if let Some(refused) = refusals.count("refused") {
             let connections_max = self.cluster.config().limits.connections_max;
             tracing::warn!(
                 refused,

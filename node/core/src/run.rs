@@ -7,6 +7,8 @@ mod doors;
 mod membership;
 mod parts;
 #[cfg(test)]
+mod quota_tests;
+#[cfg(test)]
 mod share_member_tests;
 #[cfg(test)]
 mod share_tests;

@@ -61,9 +61,9 @@ pub async fn delete(
 
     let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     let deleted = if if_unused || if_empty {
-        rooms.queues.delete_queue_if(&queue, DeleteIf { unused: if_unused, empty: if_empty }).await.map(drop)
+        rooms.queues.delete_queue_if(&caller, &queue, DeleteIf { unused: if_unused, empty: if_empty }).await.map(drop)
     } else {
-        rooms.queues.delete_for_client(&queue).await
+        rooms.queues.delete_for_client(&caller, &queue).await
     };
     match deleted {
         Ok(()) => Ok(StatusCode::NO_CONTENT),

@@ -113,7 +113,8 @@ impl Channel {
         let name = self.name_or_last(&delete.queue)?.into_owned();
         if let Some(queue) = self.find(Configure, &name)? {
             let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
-            message_count = match self.session.rooms().queues.delete_queue_if(&queue, conditions).await {
+            let queues = &self.session.rooms().queues;
+            message_count = match queues.delete_queue_if(&self.session.caller, &queue, conditions).await {
                 Ok(ready) => ready,
                 Err(NotDeleted::Uncounted(ConsumeError::NotFound)) => 0,
                 Err(NotDeleted::Uncounted(error)) => return Err(unanswered(&queue, error)),

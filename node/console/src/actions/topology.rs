@@ -177,6 +177,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
             } @else { p { "The leader does not answer, so the number of messages is unknown." } }
         }));
     }
+    request.rooms.access.throttle_of(&request.caller).mutate().await;
     request.rooms.queues.delete_this_queue(&queue).await?;
     Ok(Step::Done(format!("Deleted {} {}.", queue.kind(), queue.name), url(section_of(queue.kind()), &[])))
 }

@@ -2,6 +2,8 @@
 //! Invariant: while the table is empty, a request costs one atomic load. Never refuses or drops anything.
 mod meter;
 mod meters;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::sync::Arc;
@@ -59,14 +61,19 @@ impl Throttle {
         Self(Arc::new(Inner { meters, ..Inner::default() }))
     }
 
+    /// The quota that holds now, at least 1; `None` if there is none.
+    pub fn rate(&self, rate: Rate) -> Option<u64> {
+        self.with_account(rate, |account| account.per_second())
+    }
+
     /// Counts `amount`, however large, and returns how long its meter is in debt.
     pub fn spend(&self, rate: Rate, amount: usize) -> Duration {
-        self.with_account(rate, |account| account.spend(amount as u64))
+        self.with_account(rate, |account| account.spend(amount as u64)).unwrap_or_default()
     }
 
     /// Zero if the connection may go on. Otherwise the least time to wait, and the connection has a place in line.
     pub fn debt(&self, rate: Rate) -> Duration {
-        self.with_account(rate, Account::delay)
+        self.with_account(rate, Account::delay).unwrap_or_default()
     }
 
     /// Waits for the connection's turn. Then [`Self::debt`] is zero until it spends, for a second at least.
@@ -75,6 +82,12 @@ impl Throttle {
         if !self.debt(rate).is_zero() {
             Box::pin(self.wait_in_line(rate)).await;
         }
+    }
+
+    /// Waits until the connection may make or delete a log, and counts that.
+    pub async fn mutate(&self) {
+        self.wait(Rate::Mutate).await;
+        self.spend(Rate::Mutate, 1);
     }
 
     /// How long the connection has been in [`Self::wait`], the present wait included.
@@ -96,10 +109,10 @@ impl Throttle {
         }
     }
 
-    fn with_account(&self, rate: Rate, work: impl FnOnce(&mut Account) -> Duration) -> Duration {
+    fn with_account<T>(&self, rate: Rate, work: impl FnOnce(&mut Account) -> T) -> Option<T> {
         let version = self.0.meters.version();
         if version == 0 {
-            return Duration::ZERO;
+            return None;
         }
 
         let mut state = self.0.state.lock();
@@ -109,7 +122,7 @@ impl Throttle {
             state.accounts = accounts;
             state.version = version;
         }
-        state.accounts[rate as usize].as_mut().map_or(Duration::ZERO, work)
+        state.accounts[rate as usize].as_mut().map(work)
     }
 
     /// `None` exempts the connection.

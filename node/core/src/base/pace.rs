@@ -32,6 +32,11 @@ impl Pace {
         self.thousandths == Self::new(per_second).thousandths
     }
 
+    /// Rounded up.
+    pub(crate) fn per_second(&self) -> u64 {
+        self.thousandths.div_ceil(QUOTA_UNIT)
+    }
+
     /// How many messages may go now.
     pub(crate) fn room(&self, now_ms: i64) -> usize {
         let behind = now_ms.saturating_mul(NS_OF_MS) - self.due(now_ms);

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{AutoCreation, Cluster};
-use crate::access::{Caller, Create, Meter, Permit};
+use crate::access::{Caller, Create, Meter, Permit, Rate, Throttle};
 use crate::seams::Stop;
 
 /// Names that wait for the controller.
@@ -59,7 +59,7 @@ impl PendingTopics {
         Self { node: NODE.meter(), names: Mutex::default(), arrived: Notify::new() }
     }
 
-    fn request(&self, topic: &str, connection: &Meter) -> AutoCreation {
+    fn request(&self, topic: &str, connection: &Meter, throttle: &Throttle) -> AutoCreation {
         let mut names = self.names.lock();
         if names.waiting.contains(topic) || names.under_way.contains(topic) {
             return AutoCreation::Pending;
@@ -68,9 +68,11 @@ impl PendingTopics {
             return AutoCreation::Refused;
         }
         let take = |meter: &Meter| meter.reserve(Duration::ZERO).is_some();
-        if names.waiting.len() >= WAITING_MAX || !take(connection) || !take(&self.node) {
+        let must_wait = names.waiting.len() >= WAITING_MAX || !throttle.debt(Rate::Mutate).is_zero();
+        if must_wait || !take(connection) || !take(&self.node) {
             return AutoCreation::Later;
         }
+        throttle.spend(Rate::Mutate, 1);
         names.waiting.insert(topic.to_owned());
         drop(names);
         self.arrived.notify_one();
@@ -110,7 +112,7 @@ impl Cluster {
         if self.router.replicas() >= self.config.limits.partitions_max {
             return AutoCreation::Refused;
         }
-        self.0.pending_topics.request(topic, meter)
+        self.0.pending_topics.request(topic, meter, &self.access().throttle_of(caller))
     }
 
     /// Limits the topics that one connection creates by using them.
@@ -175,16 +177,17 @@ mod tests {
     async fn ten_thousand_names_are_bounded() {
         let pending_topics = PendingTopics::new();
         let meter = CONNECTION.meter();
-        let requested: Vec<_> = (0..10_000).map(|name| pending_topics.request(&format!("t{name}"), &meter)).collect();
+        let request = |topic: &str| pending_topics.request(topic, &meter, &Throttle::default());
+        let requested: Vec<_> = (0..10_000).map(|name| request(&format!("t{name}"))).collect();
         let pending = requested.iter().filter(|request| **request == AutoCreation::Pending).count();
         assert_eq!(pending, 100);
         assert!(requested[100..].iter().all(|request| *request == AutoCreation::Later));
-        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending, "merged, at no cost");
+        assert_eq!(request("t0"), AutoCreation::Pending, "merged, at no cost");
         assert_eq!(pending_topics.take().len(), AUTO_CREATED_PER_ENTRY_MAX);
-        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending, "under way");
+        assert_eq!(request("t0"), AutoCreation::Pending, "under way");
         pending_topics.settle(vec!["t0".to_owned()]);
-        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Refused);
+        assert_eq!(request("t0"), AutoCreation::Refused);
         tokio::time::sleep(Duration::from_secs(6)).await;
-        assert_eq!(pending_topics.request("t0", &meter), AutoCreation::Pending);
+        assert_eq!(request("t0"), AutoCreation::Pending);
     }
 }

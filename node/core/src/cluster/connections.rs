@@ -1,6 +1,7 @@
 //! The client connections of this node: the limit across all protocols, and the register that operators see and close
 //! connections from. A connection is listed from its accept on, as long as its [`RegisteredConnection`] lives.
-//! A request never takes the register's lock: a door calls in only when a client logs in or names itself.
+//! The limits of users and virtual hosts count what is listed here.
+//! A request never takes the register's lock: a door calls in only for a login, a name or a new channel.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,8 @@ use std::sync::Arc;
 
 use model::controller::quotas::{QuotaChange, Quotas};
 use model::controller::security::Resource;
-use model::controller::{self, Command};
+use model::controller::topology::TopologyChange;
+use model::controller::{self, Command, Image, TopicRef};
 use model::named::Named;
 
 use super::{Cluster, NotSet, outcome};
@@ -34,7 +35,7 @@ impl Cluster {
         let command = Command::SetQuotas(Named(changes));
         if dry_run || actions.is_empty() {
             return Ok(match self.require(command.level()).await {
-                Ok(_) => vec![Ok(()); actions.len()],
+                Ok(()) => vec![Ok(()); actions.len()],
                 Err(refusal) => outcome::each(command.refused(&refusal.to_string()))?,
             });
         }
@@ -59,6 +60,55 @@ impl Cluster {
         caller: &Caller,
         command: Permit<Run, Command>,
     ) -> Result<controller::Reply, Error> {
-        self.control(command).await
+        if !is_mutation(&self.image(), &command) {
+            return self.control(command).await;
+        }
+        let throttle = self.access().throttle_of(caller);
+        throttle.mutate().await;
+
+        // What is refused costs no partitions, however many it names.
+        let topics = topics_of(&command);
+        let before = partitions(&self.image(), &topics);
+        let reply = self.control(command).await;
+        throttle.spend(Rate::Mutate, partitions(&self.image(), &topics).abs_diff(before).saturating_sub(1));
+        reply
     }
+}
+
+/// Whether the command may make or delete a log. Declaring what exists costs nothing.
+fn is_mutation(image: &Image, command: &Command) -> bool {
+    match command {
+        Command::CreateTopics(create) => {
+            !create.validate_only && create.topics.iter().any(|new| image.topic(&new.name).is_none())
+        }
+        Command::CreatePartitions(create) => !create.validate_only,
+        Command::DeleteTopics(_) => true,
+        Command::Topology(command) => {
+            let exists = |name: &str| image.topology.vhost(&command.vhost).is_some_and(|it| it.queue(name).is_some());
+            match &command.change {
+                TopologyChange::DeleteQueue { name, .. } => exists(name),
+                TopologyChange::PutStream(Named(put)) => !exists(&put.name),
+                change => change.new_queue().is_some_and(|new| !exists(&new.name)),
+            }
+        }
+        _ => false,
+    }
+}
+
+/// The topics whose number of partitions the command may change.
+fn topics_of(command: &Command) -> Vec<TopicRef> {
+    match command {
+        Command::CreateTopics(create) => create.topics.iter().map(|new| TopicRef::Id(new.id)).collect(),
+        Command::CreatePartitions(more) => more.topics.iter().map(|more| TopicRef::Name(more.topic.clone())).collect(),
+        Command::DeleteTopics(delete) => delete.topics.clone(),
+        _ => Vec::new(),
+    }
+}
+
+fn partitions(image: &Image, topics: &[TopicRef]) -> usize {
+    let known = topics.iter().filter_map(|topic| match topic {
+        TopicRef::Name(name) => image.topic(name),
+        TopicRef::Id(id) => image.topic_by_id(*id),
+    });
+    known.map(|topic| topic.partitions.len()).sum()
 }

@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     async fn change_topics(&self, caller: &Caller, command: Command) -> Result<Outcome, NotSet> {
-        let reply = self.control(self.access().authorize(caller, Run, command)?).await?;
+        let reply = self.control_for(caller, self.access().authorize(caller, Run, command)?).await?;
         self.spread(reply.version).await;
         Ok(reply.outcome)
     }

@@ -20,8 +20,8 @@ impl Refusals {
     }
 
     /// Counts a refusal. If a log line is due, returns the number of refusals since the last one.
-    pub(super) fn count(&self) -> Option<u64> {
-        self.logged.count("refused")
+    pub(super) fn count(&self, reason: &str) -> Option<u64> {
+        self.logged.count(reason)
     }
 
     /// A permit to send one connection an error response.

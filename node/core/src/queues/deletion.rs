@@ -7,7 +7,7 @@ use model::controller::topology::{KindRefusal, LogOperation, Queue};
 use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
-use crate::access::{Configure, Permit};
+use crate::access::{Caller, Configure, Permit};
 use crate::cursors::{StreamError, StreamHandle};
 
 /// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
@@ -41,9 +41,12 @@ impl Queues {
     /// Deletes the queue if it meets the conditions, and returns the number of its ready messages.
     pub async fn delete_queue_if(
         &self,
+        caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
+        // The conditions would not outlast a wait.
+        self.access().throttle_of(caller).mutate().await;
         let counts = self.counts_after_letters(queue).await?;
         if conditions.unused && (counts.consumers > 0 || self.has_other_consumers(queue).await?) {
             return Err(NotDeleted::InUse(Arc::clone(queue)));
@@ -52,12 +55,17 @@ impl Queues {
             return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
-        self.delete_for_client(queue).await?;
+        self.delete_for_client(&Caller::owner(), queue).await?;
         Ok(counts.ready)
     }
 
     /// Deletes the queue without counting, unless its kind forbids that to RabbitMQ's clients.
-    pub async fn delete_for_client(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), NotDeleted> {
+    pub async fn delete_for_client(
+        &self,
+        caller: &Caller,
+        queue: &Permit<Configure, Arc<Queue>>,
+    ) -> Result<(), NotDeleted> {
+        self.access().throttle_of(caller).mutate().await;
         self.learn_seal(queue).await?;
         self.image().check_kind(queue, LogOperation::AmqpDelete)?;
         Ok(self.delete_this_queue(queue).await?)

@@ -74,6 +74,7 @@ impl Queues {
     pub async fn create_stream(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
         self.access().authorize(caller, Create, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
         self.0.cluster.require(Level::V4).await.map_err(StreamError::Level)?;
+        self.access().throttle_of(caller).mutate().await;
 
         let new = NewStream::of_own_topic(key, random_topic_id(), Origin::Redis);
         match self.change_topology(&Caller::owner(), DEFAULT_VHOST, TopologyChange::DeclareStream(new)).await {
@@ -83,7 +84,8 @@ impl Queues {
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
-    pub async fn delete_stream(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
+    pub async fn delete_stream(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
+        self.access().throttle_of(caller).mutate().await;
         self.learn_seal(stream.queue()).await?;
         self.cursors().check_kind(stream, LogOperation::RedisDelete)?;
         Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)

@@ -246,7 +246,7 @@ impl Queues {
 
     async fn propose_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let permit = self.access().authorize(caller, Run, Command::Topology(Box::new(command)))?;
-        let reply = self.0.cluster.control(permit).await?;
+        let reply = self.0.cluster.control_for(caller, permit).await?;
         outcome::topology(reply.outcome)??;
         Ok(reply.version)
     }

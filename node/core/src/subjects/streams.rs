@@ -158,6 +158,7 @@ impl SubjectSession {
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
     pub async fn delete_listening(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), StreamFailure> {
+        self.access().throttle_of(&self.caller).mutate().await;
         self.listening(stream)?;
         Ok(self.subjects.queues().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }

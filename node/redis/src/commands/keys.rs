@@ -137,7 +137,7 @@ pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
 
 async fn delete_all(client: &Client, streams: &[Permit<Delete, StreamHandle>]) -> Result<()> {
     for stream in streams {
-        client.queues().delete_stream(stream).await?;
+        client.queues().delete_stream(&client.caller(), stream).await?;
         client.audit(format_args!("DEL {}", stream.name()));
     }
     Ok(())

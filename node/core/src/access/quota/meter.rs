@@ -28,11 +28,13 @@ struct State {
     pace: Pace,
     /// The tickets of the connections that wait.
     line: BTreeSet<u64>,
+    /// The turns that were given since the meter was last charged. Each keeps its head start.
+    unspent: usize,
 }
 
 impl Meter {
     pub(crate) fn new(thousandths: u64, burst: Duration) -> Self {
-        let state = State { pace: Pace::with_burst(thousandths, burst), line: BTreeSet::new() };
+        let state = State { pace: Pace::with_burst(thousandths, burst), line: BTreeSet::new(), unspent: 0 };
         Self { began: Instant::now(), state: Mutex::new(state) }
     }
 
@@ -74,11 +76,16 @@ impl Account {
         Self { meter, ticket: None, turn_ends: None }
     }
 
+    pub(super) fn per_second(&self) -> u64 {
+        self.meter.state.lock().pace.per_second()
+    }
+
     /// Returns the meter's debt.
     pub(super) fn spend(&mut self, amount: u64) -> Duration {
         self.turn_ends = None;
         let mut state = self.meter.state.lock();
         let now_ms = self.meter.now_ms();
+        state.unspent = 0;
         state.pace.charge(now_ms, amount);
         state.pace.until_saved(now_ms, Duration::ZERO)
     }
@@ -91,13 +98,14 @@ impl Account {
 
         let mut state = self.meter.state.lock();
         let ticket = self.ticket.unwrap_or_else(|| state.line.last().map_or(0, |last| last + 1));
-        let ahead = state.line.range(..ticket).take(HEAD_STARTS_MAX).count();
+        let ahead = (state.unspent + state.line.range(..ticket).take(HEAD_STARTS_MAX).count()).min(HEAD_STARTS_MAX);
         let delay = state.pace.until_saved(self.meter.now_ms(), HEAD_START * ahead as u32);
         if !delay.is_zero() {
             state.line.insert(ticket);
             self.ticket = Some(ticket);
         } else if self.ticket.take().is_some() {
             state.line.remove(&ticket);
+            state.unspent += 1;
             self.turn_ends = Some(Instant::now() + TURN_TIMEOUT);
         }
         delay

@@ -82,7 +82,7 @@ impl Queues {
 
         let stream = self.access().authorize(caller, Delete, stream.clone())?;
         if matches!(ttl_ms, Some(..=0)) {
-            self.delete_stream(&stream).await?;
+            self.delete_stream(caller, &stream).await?;
             self.access().note_change(caller, format_args!("EXPIRE {} 0", stream.name()));
             return Ok(Some(true));
         }
