@@ -243,6 +243,16 @@ impl Dispatch {
         self.positions.values_mut().for_each(|position| *position = offset.min(*position));
     }
 
+    /// Moves the deadline of all deliveries that a consumer holds.
+    pub fn renew(&mut self, consumer: ConsumerId, deadline: i64) {
+        for offset in self.held(consumer) {
+            let Some(flight) = self.in_flight.get_mut(&offset) else { continue };
+            self.deadlines.remove(&(flight.deadline, offset));
+            self.deadlines.insert((deadline, offset));
+            flight.deadline = deadline;
+        }
+    }
+
     /// Ends up to `count_max` deliveries that are past their deadline. The caller releases the messages by a command.
     pub fn overdue(&mut self, now: i64, count_max: usize) -> Vec<(ConsumerId, i64)> {
         let late = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).take(count_max);

@@ -82,6 +82,17 @@ pub struct ConsumerSpec {
     pub max_rate: Option<u32>,
 }
 
+/// How long a consumer's answers wait, because a quota keeps its node from reading the connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AnswerDelay {
+    #[default]
+    None,
+    /// The consumer's deliveries do not time out.
+    Short,
+    /// In addition, the consumer gets no new messages.
+    Long,
+}
+
 /// What the consumer of a reader allows it to send.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Credit {

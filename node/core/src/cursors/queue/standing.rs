@@ -28,6 +28,9 @@ pub(in crate::cursors) struct Standing {
     /// The place that a leader gave the consumer.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::cursors) place: Option<Place>,
+    /// A quota delays the consumer's answers, so its deliveries must not time out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::cursors) renews: bool,
 }
 
 pub(in crate::cursors) fn to_parts(value: impl Serialize) -> Vec<Bytes> {
@@ -47,9 +50,9 @@ mod tests {
 
     #[test]
     fn standings_keep_their_bytes() {
-        let standings = Standings::from([(7, Standing { joins: true, settles: true, place: Some(3) })]);
+        let standings = Standings::from([(7, Standing { joins: true, settles: true, place: Some(3), renews: true })]);
         let parts = to_parts(&standings);
-        assert!(parts[0].ends_with(br#"{"7":{"joins":true,"settles":true,"place":3}}"#));
+        assert!(parts[0].ends_with(br#"{"7":{"joins":true,"settles":true,"place":3,"renews":true}}"#));
         assert_eq!(from_parts(&parts), Some(standings));
         assert_eq!(from_parts::<Standings>(&[]), None);
     }

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::standing::{Place, Standing};
-use crate::cursors::types::{CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
+use crate::cursors::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
 use crate::peer::queues::{ConsumerRefused, ConsumerState, Hold};
 
 /// A consumer with more unread bytes than this is paused.
@@ -47,6 +47,7 @@ pub(super) struct Consumer {
     pub(super) gets: bool,
     pub(super) held: BTreeMap<i64, Held>,
     pub(super) paused: bool,
+    pub(super) answer_delay: AnswerDelay,
     pub(super) unread: Arc<AtomicUsize>,
     pub(super) events: mpsc::UnboundedSender<QueueEvent>,
     joined: Option<oneshot::Sender<Result<(), ConsumeError>>>,
@@ -69,6 +70,7 @@ impl Consumer {
             gets: false,
             held: BTreeMap::new(),
             paused: false,
+            answer_delay: AnswerDelay::None,
             unread: Arc::default(),
             events,
             joined: Some(joined),
@@ -85,7 +87,7 @@ impl Consumer {
     }
 
     pub(super) fn consumer_state(&self, consumer: u64, with_holds: bool) -> ConsumerState {
-        let credit = if self.paused { 0 } else { self.credit };
+        let credit = if self.paused || self.answer_delay == AnswerDelay::Long { 0 } else { self.credit };
         let Self { priority, exclusive, max_rate, gets, .. } = *self;
         let holds = if with_holds { holds(&self.held) } else { Vec::new() };
         ConsumerState { consumer, credit, priority, exclusive, max_rate, gets, holds }
@@ -98,7 +100,7 @@ impl Consumer {
 
     pub(super) fn standing(&self, with_holds: bool) -> Standing {
         let settles = with_holds && self.held.values().any(|held| held.settled.is_some());
-        Standing { joins: self.joins(), settles, place: self.place }
+        Standing { joins: self.joins(), settles, place: self.place, renews: self.answer_delay != AnswerDelay::None }
     }
 
     /// Reports the outcome of joining. Only the first call has an effect.

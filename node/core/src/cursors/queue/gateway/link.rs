@@ -27,7 +27,7 @@ use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, by
 use crate::cursors::Cursors;
 use crate::cursors::queue::answers::MAYBE_APPENDED;
 use crate::cursors::queue::standing;
-use crate::cursors::types::{ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
+use crate::cursors::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 use crate::log::linger::{Linger, Patience};
 use crate::peer::link::Failure;
 use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
@@ -167,6 +167,10 @@ impl Link {
 
     pub(super) fn set_credit(&self, consumer: u64, credit: u32) {
         self.change(|state| state.set_credit(consumer, credit));
+    }
+
+    pub(super) fn set_answer_delay(&self, consumer: u64, delay: AnswerDelay) {
+        self.change(|state| state.set_answer_delay(consumer, delay));
     }
 
     pub(super) fn retire(&self, consumer: u64) {

@@ -18,7 +18,7 @@ use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::standing::{Places, Standings};
 use crate::cursors::types::{
-    CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
+    AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
 };
 use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
 
@@ -252,6 +252,13 @@ impl State {
         }
     }
 
+    pub(super) fn set_answer_delay(&mut self, number: u64, delay: AnswerDelay) {
+        if let Some(consumer) = self.consumers.get_mut(&number) {
+            consumer.answer_delay = delay;
+            self.changed.insert(number);
+        }
+    }
+
     /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
     /// and must be requeued.
     pub(super) fn retire(&mut self, number: u64) {
@@ -463,8 +470,11 @@ impl State {
 
     /// `with_holds` says that the sync lists the messages that each consumer holds.
     pub(super) fn standings(&self, consumers: &[ConsumerState], with_holds: bool) -> Standings {
-        let consuming = consumers.iter().filter(|state| !state.gets).map(|state| state.consumer);
-        consuming.filter_map(|number| Some((number, self.consumers.get(&number)?.standing(with_holds)))).collect()
+        let standing = |state: &ConsumerState| {
+            let standing = self.consumers.get(&state.consumer)?.standing(with_holds);
+            (!state.gets || standing.renews).then_some((state.consumer, standing))
+        };
+        consumers.iter().filter_map(standing).collect()
     }
 
     /// Removes the consumers that the leader refuses. Returns whether one of them lost messages.

@@ -54,6 +54,9 @@ impl Leader {
         if self.deliveries.next_deadline().is_none_or(|deadline| deadline > now.steady) {
             return;
         }
+        let deadline = self.deadline(now);
+        self.deliveries.renew(deadline);
+
         let router = &self.cursors.router;
         // In a disk alarm, an acknowledgement may wait behind a blocked publish.
         let is_slow = router.tick().is_some() || !self.cursors.disk_alarms().is_empty();

@@ -495,6 +495,37 @@ fn a_consumer_past_its_timeout_gets_nothing_from_any_leader_until_it_has_answere
 }
 
 #[test]
+fn the_timeout_of_a_consumer_whose_answers_are_delayed_starts_anew_when_the_delay_ends() {
+    let cursor = published(1);
+    let mut deliveries = Deliveries::new(0, &Arguments { consumer_timeout_ms: Some(1_000), ..Arguments::default() });
+    report(
+        &mut deliveries,
+        &cursor,
+        HERE,
+        consumer(1, 1),
+        Standing { renews: true, ..Standing::default() },
+        Phase::Settled,
+    );
+    assert_eq!(leaves(&mut deliveries, &cursor).len(), 1);
+    deliveries.renew(2_000);
+    assert_eq!(deliveries.next_deadline(), Some(2_000));
+
+    assert!(deliveries.sync_consumers(&cursor, &synced(HERE, 1, &[consumer(1, 1)]), Phase::Settled, 2_500).is_ok());
+    deliveries.renew(3_000);
+    assert_eq!(deliveries.next_deadline(), Some(2_500));
+}
+
+#[test]
+fn a_message_that_a_paused_consumer_never_got_is_no_redelivery() {
+    let cursor = published(1);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+    deliveries.deliver(&cursor, Now::default(), 1_000);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 0), consumer(2, 1)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 2, 0, false)]);
+}
+
+#[test]
 fn a_timeout_is_no_failure_of_a_message_that_has_not_left_or_whose_gateway_is_silent() {
     let cursor = published(2);
     let mut deliveries = Deliveries::new(0, &Arguments::default());

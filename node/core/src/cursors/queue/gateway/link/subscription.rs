@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Link;
 use crate::cursors::queue::gateway::holder::UNREAD_MAX;
-use crate::cursors::types::{Credit, Events, MessagesLost, QueueEvent};
+use crate::cursors::types::{AnswerDelay, Credit, Events, MessagesLost, QueueEvent};
 
 /// One consumer of a queue, or one reader of a stream. Dropping a consumer requeues its unsettled messages.
 #[derive(Debug)]
@@ -64,6 +64,13 @@ impl Subscription {
         match &self.0 {
             Source::Consumer(link, consumer) => link.set_credit(*consumer, limit),
             Source::Reader(_, credit) => credit.send_modify(|credit| credit.limit = limit),
+        }
+    }
+
+    /// A reader ignores the delay: it has no timeout, and keeps no message from others.
+    pub fn set_answer_delay(&self, delay: AnswerDelay) {
+        if let Source::Consumer(link, consumer) = &self.0 {
+            link.set_answer_delay(*consumer, delay);
         }
     }
 

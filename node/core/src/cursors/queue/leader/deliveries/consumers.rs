@@ -69,6 +69,13 @@ impl Deliveries {
             }
         }
 
+        for state in &synced.consumers {
+            if let Some(id) = self.id(from, state.consumer) {
+                let renews = synced.standings.get(&state.consumer).is_some_and(|standing| standing.renews);
+                self.set_renewing(id, renews, deadline);
+            }
+        }
+
         if all && refused.is_empty() {
             self.strays.mark_back(from);
         }
@@ -174,7 +181,7 @@ impl Deliveries {
         self.gateways.get(&from)?.consumers.get(&number).copied()
     }
 
-    /// Lowering the credit frees all unsent deliveries of the consumer.
+    /// Lowering the credit frees all unsent deliveries of the consumer. They do not count as seen.
     fn set_credit(&mut self, id: ConsumerId, credit: usize) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let less = std::mem::replace(&mut consumer.credit, credit) > credit;
@@ -191,6 +198,9 @@ impl Deliveries {
             } else if self.dispatch.holder(outgoing.offset) == Some(id) {
                 // The holder is checked because another consumer may have acknowledged the message meanwhile.
                 freed.push((outgoing.offset, outgoing.offset + 1));
+                if !outgoing.redelivered {
+                    self.seen.remove(outgoing.offset, outgoing.offset + 1);
+                }
             }
         }
         self.dispatch.applied(freed);
@@ -220,6 +230,7 @@ impl Deliveries {
     fn forget(&mut self, id: ConsumerId) {
         self.consumers.remove(&id);
         self.line.keep_late(id, BTreeSet::clear);
+        self.line.renewing.remove(&id);
         let held = if planted::is(Bug::UnackedOrphaned) { Vec::new() } else { self.dispatch.held(id) };
         self.dispatch.remove(id);
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));

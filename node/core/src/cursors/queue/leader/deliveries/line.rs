@@ -24,6 +24,8 @@ pub(super) struct Line {
     last_place: Place,
     /// The timed-out deliveries that each late consumer has yet to answer.
     late: BTreeMap<ConsumerId, BTreeSet<i64>>,
+    /// The consumers whose answers a quota delays, and which therefore cannot become late.
+    pub(super) renewing: BTreeSet<ConsumerId>,
 }
 
 impl Line {
@@ -85,6 +87,22 @@ impl Deliveries {
             consumer.place = self.line.place(None);
         }
         self.line.late.entry(id).or_default().insert(offset);
+    }
+
+    /// Notes whether a quota delays the consumer's answers. Its timeouts start anew when that ends.
+    pub(super) fn set_renewing(&mut self, id: ConsumerId, renews: bool, deadline: i64) {
+        if renews {
+            self.line.renewing.insert(id);
+        } else if self.line.renewing.remove(&id) && self.line.times_out {
+            self.dispatch.renew(id, deadline);
+        }
+    }
+
+    /// Gives the consumers whose answers a quota delays until `deadline`.
+    pub fn renew(&mut self, deadline: i64) {
+        for id in &self.line.renewing {
+            self.dispatch.renew(*id, deadline);
+        }
     }
 
     /// Ends the deliveries whose consumer timeout has passed. Returns each offset, and whether its consumer is to
