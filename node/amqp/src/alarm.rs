@@ -12,7 +12,7 @@ use wire::amqp::{Frame, Kind, ShortStr};
 use super::output::Output;
 
 /// Class and method of basic.publish.
-const PUBLISH: (u16, u16) = (basic::CLASS, 40);
+pub const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 pub struct Alarm<'a> {
     output: &'a Output,

@@ -15,7 +15,7 @@ use model::controller::security::Resource;
 use node_core::access::{Caller, Read};
 use node_core::cluster::RegisteredConnection;
 use node_core::seams::{Stop, Stream};
-use tokio::io::{AsyncRead, ReadHalf};
+use tokio::io::ReadHalf;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
@@ -28,7 +28,8 @@ use super::channel::Channel;
 use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
 use super::handshake::{Agreed, Handshake};
-use super::input::{self, Input};
+use super::input::Input;
+use super::intake::Intake;
 use super::output::Output;
 use super::session::Session;
 use super::{LISTENER, Shared};
@@ -109,7 +110,7 @@ async fn live(
     stop: &Stop,
     has_place: bool,
 ) -> End {
-    let handshake = Handshake { input, output, shared, caller, has_place };
+    let handshake = Handshake { input, output, shared, caller, registered: &registered, has_place };
     let agreed = match timeout(HANDSHAKE, handshake.run()).await {
         Ok(Ok(agreed)) => agreed,
         Ok(Err(end)) => {
@@ -118,11 +119,9 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
     };
-    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, client } = agreed;
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library } = agreed;
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
-    registered.set_properties(client);
-    registered.note_login(&caller, &vhost);
     let connection = Connection {
         session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library)),
         registered,
@@ -209,11 +208,12 @@ impl Connection<'_> {
         // A check that is missed while a frame waits for room is not made up for, so that time does not count.
         let mut deadline_checks = tokio::time::interval(DEADLINE_CHECK);
         deadline_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut intake = Intake::default();
         loop {
             let outcome = tokio::select! {
                 Some(ended) = self.tasks.join_next() => channel_end(ended),
-                _ = deadline_checks.tick() => self.check_deadlines(),
-                frame = next_frame(self.input, &self.session.output) => match frame {
+                _ = deadline_checks.tick() => if intake.is_waiting() { Ok(()) } else { self.check_deadlines() },
+                frame = intake.frame(self.input, &self.session) => match frame {
                     Ok(frame) => {
                         alarm.see(&frame, &self.registered);
                         self.take(frame).await
@@ -283,8 +283,9 @@ impl Connection<'_> {
         }
         let (commands, inbox) = mpsc::channel(COMMANDS);
         if let Entry::Vacant(entry) = self.channels.entry(number) {
+            let listed = self.registered.list_channel(&self.session.caller, number);
+            let listed = listed.map_err(|reached| failure!(NotAllowed, "{reached}").of(id))?;
             entry.insert(Slot { commands, assembly: Assembly::default() });
-            let listed = self.registered.list_channel(number);
             self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed).run());
         }
         Ok(())
@@ -309,19 +310,6 @@ impl Connection<'_> {
     }
 }
 
-/// Reads the next frame once the output has room. Until then any bytes that the client sends or reads prove it alive.
-/// Cancel safe.
-async fn next_frame<R: AsyncRead + Unpin>(input: &mut Input<R>, output: &Output) -> Result<Frame, input::Error> {
-    loop {
-        tokio::select! {
-            biased;
-            () = output.room_for_answers() => return input.frame().await,
-            () = output.buffer.progress() => input.lives(),
-            error = input.end() => return Err(error),
-        }
-    }
-}
-
 fn channel_end(ended: Result<failure::Result<()>, tokio::task::JoinError>) -> Result<(), End> {
     match ended {
         Ok(ended) => ended.map_err(End::Failed),
@@ -330,42 +318,5 @@ fn channel_end(ended: Result<failure::Result<()>, tokio::task::JoinError>) -> Re
             Err(failure!(InternalError, "the channel failed").into())
         }
         Err(_aborted) => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::BytesMut;
-    use tokio::io::AsyncWriteExt;
-    use tokio::time::{Instant, sleep};
-    use wire::amqp::frame;
-
-    use super::*;
-
-    const SILENCE_MAX: Duration = Duration::from_secs(25);
-
-    /// No frames are handled while the output is full, but heartbeats still count.
-    #[tokio::test(start_paused = true)]
-    async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
-        let (mut client, reader) = tokio::io::duplex(64);
-        let mut input = Input::new(reader, SILENCE_MAX);
-        let output = Output::default();
-        let begun = Instant::now();
-        output.put_raw(&vec![0; 16 << 20]);
-        let beats = async {
-            let mut beat = BytesMut::new();
-            frame::put_heartbeat(&mut beat);
-            for _ in 0..360 {
-                client.write_all(&beat).await.expect("the heartbeat is read");
-                sleep(Duration::from_secs(10)).await;
-            }
-            std::future::pending::<()>().await;
-        };
-        let ended = tokio::select! {
-            ended = next_frame(&mut input, &output) => ended,
-            () = beats => unreachable!(),
-        };
-        assert!(matches!(ended, Err(input::Error::Silent(_))), "{ended:?}");
-        assert_eq!(begun.elapsed(), Duration::from_secs(359 * 10) + SILENCE_MAX);
     }
 }

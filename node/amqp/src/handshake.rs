@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::controller::security::Resource;
 use node_core::access::{AccessError, Caller, Read};
+use node_core::cluster::RegisteredConnection;
 use node_core::queues::RABBITMQ_VERSION;
 use tokio::io::AsyncRead;
 use wire::amqp::method::{Method, connection};
@@ -50,8 +51,6 @@ pub struct Agreed {
     pub blocks_notified: bool,
     /// The client has the capability `flotilla.nack_full`.
     pub is_library: bool,
-    /// The client properties that operators see, shortened.
-    pub client: BTreeMap<String, String>,
 }
 
 pub struct Handshake<'a, R> {
@@ -59,6 +58,7 @@ pub struct Handshake<'a, R> {
     pub output: &'a Output,
     pub shared: &'a Shared,
     pub caller: &'a Caller,
+    pub registered: &'a RegisteredConnection,
     /// False above the connection limit: the client is refused after login.
     pub has_place: bool,
 }
@@ -96,9 +96,10 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         if !self.shared.rooms.queues.has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
+        self.registered.set_properties(self_description(&start_ok.client_properties));
+        self.registered.note_login(&caller, &vhost).map_err(|reached| failure!(NotAllowed, "{reached}").of(OPEN))?;
         self.output.put_method(0, connection::OpenOk {});
-        let client = self_description(&start_ok.client_properties);
-        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, client })
+        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library })
     }
 
     /// The next method of class connection.

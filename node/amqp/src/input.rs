@@ -78,9 +78,14 @@ impl<R: AsyncRead + Unpin> Input<R> {
         self.heard = Instant::now();
     }
 
+    /// Whether [`Self::end`] reads no further.
+    pub fn is_full(&self) -> bool {
+        self.buffer.len() >= BUSY_BYTES
+    }
+
     /// Waits for the end of the connection, and reads no more than a little ahead. Cancel safe.
     pub async fn end(&mut self) -> Error {
-        while self.buffer.len() < BUSY_BYTES {
+        while !self.is_full() {
             if let Err(error) = self.fill().await {
                 return error;
             }

@@ -27,6 +27,7 @@ mod end;
 mod failure;
 mod handshake;
 mod input;
+mod intake;
 mod login;
 mod output;
 mod session;

@@ -65,18 +65,22 @@ impl Output {
     }
 
     /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length: those of a
-    /// delivery are fitted to the client, and those of a return have come in one.
-    pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) {
+    /// delivery are fitted to the client, and those of a return have come in one. Returns the bytes of all frames.
+    pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) -> usize {
         let method = method.into();
         let max = self.frame_bytes_max();
         let properties = content.properties.clone();
         let header = ContentHeader { body_bytes: content.body.len() as u64, properties };
+        let mut bytes = 0;
         self.buffer.put(|buffer| {
+            let before = buffer.len();
             let head = frame::put_method(buffer, channel, &method, max)
                 .and_then(|()| frame::put_header(buffer, channel, &header, usize::MAX));
             debug_assert!(head.is_ok(), "{} has three short texts, and a header no bound: {head:?}", method.name());
             frame::put_body(buffer, channel, content.body, max);
+            bytes = buffer.len() - before;
         });
+        bytes
     }
 
     /// Waits until a delivery may be put. Cancel safe.

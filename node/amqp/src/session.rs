@@ -1,4 +1,4 @@
-//! What the channels of one connection share: user, output, exclusive queues, and the streams it takes for queues.
+//! What the channels of one connection share: user, quotas, output, exclusive queues, and streams taken for queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::TopicId;
 use model::controller::security::Resource;
 use model::controller::topology::{Owner, Queue};
-use node_core::access::{Action, Caller, Forbidden, Guarded, Permit};
+use node_core::access::{Action, Caller, Forbidden, Guarded, Permit, Throttle};
+use node_core::cursors::Acknowledgers;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -21,6 +22,8 @@ pub struct Session {
     pub shared: Arc<Shared>,
     pub output: Arc<Output>,
     pub caller: Arc<Caller>,
+    pub throttle: Throttle,
+    pub acknowledgers: Acknowledgers,
     pub vhost: Arc<str>,
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
@@ -44,10 +47,13 @@ impl Session {
         is_library: bool,
     ) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
+        let throttle = shared.rooms.access.throttle_of(&caller);
         Self {
             shared,
             output,
             caller: Arc::new(caller),
+            throttle,
+            acknowledgers: Acknowledgers::default(),
             vhost: vhost.into(),
             cancels_notified,
             is_library,

@@ -15,6 +15,7 @@ mod limits;
 mod management;
 mod messages;
 mod policies;
+mod quotas;
 mod rabbit_rules;
 mod replies;
 mod tools;

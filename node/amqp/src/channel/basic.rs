@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use model::controller::topology::max_rate;
 use model::cursor::ackset::{Reason, Verdict};
-use node_core::access::Read;
+use node_core::access::{Rate, Read};
 use node_core::cluster::ConsumerReport;
+use node_core::cursors::MeteredCredit;
 use node_core::queues::replies::PSEUDO_QUEUE;
 use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, GetResult};
 use tokio::sync::mpsc;
@@ -89,8 +90,10 @@ impl Channel {
             None => 0,
         };
         let max_rate = consume.arguments.get("x-max-rate").map(|value| max_rate("x-max-rate", &argument(&value)));
+        let asked = credit(consume.no_ack, self.consumers.prefetch, self.unacked.prefetch);
+        let credit = MeteredCredit::new(self.session.throttle.clone(), asked);
         let spec = ConsumerSpec {
-            credit: credit(consume.no_ack, self.consumers.prefetch, self.unacked.prefetch),
+            credit: credit.granted(),
             priority: i32::try_from(priority).unwrap_or(0),
             exclusive: consume.exclusive,
             max_rate: max_rate.transpose().map_err(|error| failure!(PreconditionFailed, "{error}"))?,
@@ -103,7 +106,7 @@ impl Channel {
             queues.warn_of_offset(&queue);
         }
         let subscribed = if queue.is_stream() {
-            let reader = self.following(&queue, &consume.arguments, consume.no_ack)?;
+            let reader = self.following(&queue, &consume.arguments, consume.no_ack, spec.credit)?;
             queues.cursors().follow(&queue, reader, events).await
         } else {
             queues.cursors().consume(&queue, spec, events).await
@@ -115,9 +118,12 @@ impl Channel {
         let report = ConsumerReport { queue: queue.partition_group, number, no_ack, exclusive, priority, max_rate };
         self.listed.report().consumers.insert(tag.to_string_lossy().into_owned(), report);
         self.watch(&subscription);
+        if !no_ack {
+            self.session.acknowledgers.add(&subscription);
+        }
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, consume.no_wait);
         self.consumers
-            .insert(tag, Consumer { queue: queue.into_inner(), subscription, events: inbox, backlog, no_ack });
+            .insert(tag, Consumer { queue: queue.into_inner(), subscription, credit, events: inbox, backlog, no_ack });
         Ok(())
     }
 
@@ -151,11 +157,13 @@ impl Channel {
             let routing_key = content.routing_key;
             let ok = basic::GetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
             let whole = output::Content { properties: &content.properties, body: &content.body };
-            self.session.output.put_content(self.number, ok, &whole);
+            let bytes = self.session.output.put_content(self.number, ok, &whole);
+            self.session.throttle.spend(Rate::Consume, bytes);
             if get.no_ack {
                 held.settle(Verdict::Accept);
             } else {
                 self.watch(&held.subscription);
+                self.session.acknowledgers.add(&held.subscription);
                 self.unacked.hold(delivery_tag, held);
             }
             return Ok(());

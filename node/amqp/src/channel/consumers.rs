@@ -11,6 +11,7 @@ use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
 use node_core::base::message::{Content, envelope, record};
 use node_core::base::trace::{Traced, TracedOperation, age_ms};
+use node_core::cursors::MeteredCredit;
 use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
@@ -30,6 +31,7 @@ const DELETED_WITHIN: Duration = Duration::from_secs(3);
 pub(super) struct Consumer {
     pub queue: Arc<Queue>,
     pub subscription: Arc<Subscription>,
+    pub credit: MeteredCredit,
     pub events: mpsc::Receiver<QueueEvent>,
     /// Messages that are not yet sent to the client.
     pub backlog: VecDeque<Delivered>,
@@ -89,7 +91,7 @@ impl Consumers {
     /// and must be requeued.
     pub(super) fn retire(&mut self, tag: &ShortStr) {
         if let Some(mut consumer) = self.by_tag.remove(tag) {
-            consumer.subscription.retire();
+            consumer.credit.retire(&consumer.subscription);
             while let Ok(QueueEvent::Delivered(messages)) = consumer.events.try_recv() {
                 consumer.backlog.extend(messages);
             }
@@ -99,9 +101,9 @@ impl Consumers {
     }
 
     /// Updates the credit of every consumer from the current prefetch limits.
-    pub(super) fn set_credit(&self, of_channel: u16) {
-        for consumer in self.by_tag.values() {
-            consumer.subscription.set_credit(credit(consumer.no_ack, self.prefetch, of_channel));
+    pub(super) fn set_credit(&mut self, of_channel: u16) {
+        for consumer in self.by_tag.values_mut() {
+            consumer.credit.ask(&consumer.subscription, credit(consumer.no_ack, self.prefetch, of_channel));
         }
     }
 
@@ -139,6 +141,7 @@ impl Consumers {
 
 impl Consumer {
     fn poll(&mut self, tag: &ShortStr, context: &mut Context<'_>, may_deliver: bool) -> Option<ConsumerEvent> {
+        self.credit.poll_resume(&self.subscription, context);
         while self.backlog.is_empty() {
             match self.events.poll_recv(context) {
                 Poll::Ready(Some(QueueEvent::Delivered(messages))) => self.backlog.extend(messages),
@@ -212,7 +215,7 @@ impl Channel {
     }
 
     fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {
-        let Some(consumer) = self.consumers.by_tag.get(&consumer_tag) else { return };
+        let Some(consumer) = self.consumers.by_tag.get_mut(&consumer_tag) else { return };
         let traced = traced(self.session.rooms(), &consumer.queue, &message);
         let Delivered { offset, failures, .. } = message;
         let slot = self.unacked.slot.clone();
@@ -223,17 +226,18 @@ impl Channel {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
         let delivery_tag = self.unacked.next_tag();
-        let no_ack = consumer.no_ack;
         let Content { exchange, routing_key, properties, body, .. } = content;
         let redelivered = message.redelivered;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered, exchange, routing_key };
         let whole = output::Content { properties: &properties, body: &body };
-        self.session.output.put_content(self.number, deliver, &whole);
-        if no_ack {
+        let bytes = self.session.output.put_content(self.number, deliver, &whole);
+        if consumer.no_ack {
             held.settle(Verdict::Accept);
+            drop(held);
         } else {
             self.unacked.hold(delivery_tag, held);
         }
+        consumer.credit.spend(&consumer.subscription, bytes);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that
 //! address bypass all queues and arrive at most once, while its channel is open.
 
+use node_core::access::Rate;
 use node_core::base::message::{Content, envelope, record};
 use node_core::queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
 use wire::amqp::ShortStr;
@@ -68,6 +69,8 @@ impl Channel {
         let Content { exchange, routing_key, properties, body, .. } = content;
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered: false, exchange, routing_key };
         let whole = output::Content { properties: &properties, body: &body };
-        self.session.output.put_content(self.number, deliver, &whole);
+        let bytes = self.session.output.put_content(self.number, deliver, &whole);
+        // A reply is charged and never waits, since a full mailbox would refuse the next.
+        self.session.throttle.spend(Rate::Consume, bytes);
     }
 }

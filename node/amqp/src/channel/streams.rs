@@ -12,7 +12,7 @@ use crate::failure::{Result, failure};
 pub(super) const OFFSET: &str = "x-stream-offset";
 
 impl Channel {
-    pub(super) fn following(&self, stream: &Queue, arguments: &Table, no_ack: bool) -> Result<ReaderSpec> {
+    pub(super) fn following(&self, stream: &Queue, arguments: &Table, no_ack: bool, credit: u32) -> Result<ReaderSpec> {
         if arguments.get(OFFSET).is_none() && self.session.takes_for_queue(stream) {
             let checked = self.session.rooms().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
             checked.map_err(|refusal| failure!(PreconditionFailed, "{refusal}"))?;
@@ -36,7 +36,7 @@ impl Channel {
             Some(value) => start(&argument(&value), self.session.rooms().clock().wall_ms())?,
             None => ReaderStart::End,
         };
-        Ok(ReaderSpec { credit: self.consumers.prefetch.into(), start, filter: filter(arguments)? })
+        Ok(ReaderSpec { credit, start, filter: filter(arguments)? })
     }
 }
 
