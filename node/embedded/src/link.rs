@@ -18,6 +18,8 @@ use crate::limits::{CLOSE_TIME, FRAME_BYTES_MAX, SILENT_BEATS_MAX};
 pub const CHANNEL: u16 = 1;
 /// With the last of these, a node sets `requeue` in the nack of a full queue.
 const CAPABILITIES: [&str; 3] = ["authentication_failure_close", "consumer_cancel_notify", "flotilla.nack_full"];
+/// A node refuses with these words at its own limit or a quota's, and takes the client once another has left.
+const NO_PLACE: [&str; 3] = ["no place for another connection", "connection limit (", "number of channels opened"];
 const READ_BYTES: usize = 32 << 10;
 
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -215,7 +217,7 @@ fn refusal(code: u16, text: &ShortStr, queue: &str) -> Error {
     let text = text.to_string_lossy().into_owned();
     match ReplyCode::from_u16(code) {
         Some(ReplyCode::NotFound) if text.contains("no queue '") => Error::Missing(queue.to_owned()),
-        Some(ReplyCode::NotAllowed) if text.contains("no place for another connection") => Error::lost(text),
+        Some(ReplyCode::NotAllowed) if NO_PLACE.iter().any(|words| text.contains(words)) => Error::lost(text),
         Some(ReplyCode::AccessRefused | ReplyCode::NotAllowed) => Error::Refused(text),
         Some(ReplyCode::PreconditionFailed) if text.contains("were redelivered") => Error::lost(text),
         Some(ReplyCode::PreconditionFailed) if text.contains("inequivalent arg") => Error::Conflict(text),
