@@ -148,7 +148,8 @@ impl Leases {
         note.pointer("/config/headers_only").is_some()
     }
 
-    pub(super) fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {
+    /// When the lease of a message's delivery with this count ends, if it begins at `now_ms`.
+    pub fn due_ms(&self, deliveries: u64, now_ms: i64) -> i64 {
         let own = self.ack_wait_ms.get(deliveries.saturating_sub(1) as usize).or(self.ack_wait_ms.last());
         now_ms.saturating_add(own.copied().unwrap_or(i64::MAX))
     }

@@ -47,6 +47,7 @@ pub use crate::peer::streams::{IdleClaim, IdleMessage};
 pub use acquired::{Acquired, AcquiredRange};
 pub use named::gateway::acquisition::{AcquireRequest, ShareOutcome};
 pub use named::gateway::handover::Handover;
+pub use named::gateway::held::HeldLeases;
 pub use named::gateway::keyed::FoundKey;
 pub use named::gateway::lines::LinePlace;
 pub use named::gateway::readers::ReaderPull;

@@ -7,6 +7,7 @@ mod cursor;
 mod deadlines;
 mod deletion;
 pub(in crate::cursors) mod handover;
+pub(in crate::cursors) mod held;
 pub(in crate::cursors) mod keyed;
 mod leases;
 pub(in crate::cursors) mod lines;

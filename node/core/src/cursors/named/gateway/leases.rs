@@ -106,10 +106,17 @@ impl Cursors {
         let interval_ms = (expires_ms.unwrap_or(i64::MAX) / 4).clamp(USE_INTERVAL_MS_MIN, USE_INTERVAL_MS_MAX);
         loop {
             sleep(Duration::from_millis(interval_ms.unsigned_abs())).await;
-            match Box::pin(self.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
-                Ok(_) | Err(StreamError::Unavailable(_)) => {}
-                Err(gone) => return gone,
+            if let Err(gone) = self.note_in_use(cursor).await {
+                return gone;
             }
+        }
+    }
+
+    /// One step of [`Self::keep_in_use`]. Fails only if the cursor is gone.
+    pub async fn note_in_use(&self, cursor: &Permit<Read, NamedCursor>) -> Result<(), StreamError> {
+        match Box::pin(self.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
+            Ok(_) | Err(StreamError::Unavailable(_)) => Ok(()),
+            Err(gone) => Err(gone),
         }
     }
 

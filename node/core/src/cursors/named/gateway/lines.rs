@@ -106,15 +106,20 @@ impl LinePlace {
         let stays = taken == 0 || self.state.ticket.wants_rest;
         self.state.wanted.store(if stays { rest } else { 0 }, Ordering::Relaxed);
     }
+
+    /// Passes the turn and the share on to other consumers. The next take joins the line again.
+    pub fn leave(&self) {
+        let had_turn = self.state.has_turn.send_replace(false);
+        if self.state.wanted.swap(0, Ordering::Relaxed) > 0 || had_turn {
+            self.cursors.leave_line(&self.cursor, vec![self.state.ticket.number]);
+        }
+    }
 }
 
 impl Drop for LinePlace {
     fn drop(&mut self) {
-        let number = self.state.ticket.number;
-        self.cursors.0.lines.with(&self.cursor, |line| line.places.remove(&number));
-        if self.state.wanted.load(Ordering::Relaxed) > 0 || *self.state.has_turn.borrow() {
-            self.cursors.leave_line(&self.cursor, vec![number]);
-        }
+        self.cursors.0.lines.with(&self.cursor, |line| line.places.remove(&self.state.ticket.number));
+        self.leave();
     }
 }
 
