@@ -88,6 +88,13 @@ impl Batch {
             && client.consumers.lock().get(&key).is_some_and(|known| known.ephemeral.is_none())
     }
 
+    /// The client has settled these messages, so the gateway stops renewing them.
+    pub fn note_read(&self, client: &Client) {
+        if client.quota.limits_writes() {
+            client.quota.leases.note_receipts(&self.names, &self.receipts);
+        }
+    }
+
     pub fn bytes(&self) -> usize {
         let inboxes = self.confirmed_to.iter().map(|inbox| inbox.subject().len());
         let terminations = self.terminations.iter().map(|one| size_of_val(one) + one.reason.len());

@@ -7,11 +7,13 @@ mod streams;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use node_core::access::Rate;
 use node_core::cursors::StreamHandle;
 use node_core::subjects::{Recipients, ReplyInbox, server_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::LISTENER;
 use super::client::Client;
@@ -26,8 +28,8 @@ const DESCRIPTIONS_MAX: usize = 256;
 /// `asked` is the request's subject without `$JS.API.`.
 pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<ReplyInbox>) {
     let began = Instant::now();
-    let _turn = client.turns.acquire().await;
     let is_get = asked.contains(".GET.");
+    let Some(_turn) = turn(client, is_get, began + WITHIN).await else { return };
     let _budget =
         if is_get { Some(client.shared.budget.fetch(client.shared.config.payload_bytes_max).await) } else { None };
     if let Some(names) = asked.strip_prefix("DIRECT.GET.") {
@@ -49,7 +51,27 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
     answer["type"] = format!("io.nats.jetstream.api.v1.{kind}_response").into();
     if let Some(inbox) = inbox {
         client.output.wait_for_space().await;
-        client.answer_only(recipients, &inbox, &[], answer.to_string().as_bytes());
+        let answer = answer.to_string();
+        if is_get {
+            client.quota.throttle.spend(Rate::Consume, answer.len());
+        }
+        client.answer_only(recipients, &inbox, &[], answer.as_bytes());
+    }
+}
+
+/// A get waits for the client's quota, without a turn. `None` if the client has gone, or has given up by `until`.
+async fn turn(client: &Client, is_get: bool, until: Instant) -> Option<SemaphorePermit<'_>> {
+    loop {
+        let turn = client.turns.acquire().await.ok();
+        if !is_get || !client.quota.is_in_debt(Rate::Consume) {
+            return turn;
+        }
+        drop(turn);
+        tokio::select! {
+            biased;
+            () = client.gone() => return None,
+            paid = timeout_at(until, client.quota.throttle.wait(Rate::Consume)) => paid.ok()?,
+        }
     }
 }
 

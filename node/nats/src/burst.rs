@@ -2,6 +2,7 @@
 //! clock and one look for its receiver. Invariant: nothing is awaited within a burst, so that look stays fresh.
 use std::sync::Arc;
 
+use node_core::access::Rate;
 use node_core::cursors::{Delivery, Leased, Page, StreamEntry, StreamError};
 use node_core::subjects::{Receiver, Recipients};
 use tokio::time::Instant;
@@ -80,6 +81,7 @@ impl<'a> PageSender<'a> {
         }
 
         flow.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));
+        flow.client.quota.throttle.spend(Rate::Consume, message.bytes());
         self.messages += 1;
         self.bytes += message.bytes();
         Ok(())

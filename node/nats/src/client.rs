@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
+use node_core::access::Throttle;
 use node_core::cursors::Cursors;
 use node_core::listening::WriteBuffer;
 use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
@@ -16,6 +17,7 @@ use super::Shared;
 use super::consumer::Consumer;
 use super::login::Options;
 use super::order::SendOrder;
+use super::quota::Quota;
 use super::stream::StreamConfig;
 
 /// The requests and takes of one client that run at a time, since each may hold a page.
@@ -31,6 +33,7 @@ pub struct Client {
     pub session: SubjectSession,
     pub options: Options,
     pub output: Arc<WriteBuffer>,
+    pub quota: Quota,
     pub turns: Semaphore,
     pub order: SendOrder,
     /// The places for its pulls and pushes.
@@ -48,12 +51,13 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(shared: Arc<Shared>, session: SubjectSession, options: Options) -> Self {
+    pub fn new(shared: Arc<Shared>, session: SubjectSession, options: Options, throttle: Throttle) -> Self {
         Self {
             output: Arc::new(WriteBuffer::closing(shared.budget.clone())),
             shared,
             session,
             options,
+            quota: Quota::new(throttle),
             turns: Semaphore::new(TURNS_MAX),
             order: SendOrder::default(),
             flows: Arc::new(Semaphore::new(FLOWS_MAX)),
@@ -71,6 +75,11 @@ impl Client {
 
     pub fn cursors(&self) -> &Cursors {
         self.subjects().cursors()
+    }
+
+    /// Ends once the connection is not read any more.
+    pub async fn gone(&self) {
+        let _the_client_has_the_sender = self.is_here.subscribe().wait_for(|is_here| !is_here).await.is_ok();
     }
 
     pub fn stream_of(&self, listening: &BoundStream) -> Arc<StreamConfig> {

@@ -34,7 +34,7 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
     stream.keep_alive();
     let logged_in = tokio::select! {
         biased;
-        logged_in = Box::pin(log_in(stream, registered.id(), &shared, has_place)) => logged_in,
+        logged_in = Box::pin(log_in(stream, &registered, &shared, has_place)) => logged_in,
         () = stop.stopped() => return,
     };
     let ended = match logged_in {
@@ -56,10 +56,8 @@ async fn converse(
 ) -> Result<(), String> {
     let LoggedIn { stream, session, options, greeting, told } = logged_in;
     let _visit = session.access().visit_as(&session.caller, &options.user, &options.pass);
-    registered.set_name(options.name.as_str().unwrap_or_default());
-    registered.note_login(&session.caller, &session.vhost);
     let closed = registered.closed();
-    let client = Client::new(shared, session, options);
+    let client = Client::new(shared, session, options, registered.throttle().clone());
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (jobs, begun) = mpsc::unbounded_channel();
     let (has_answered, answered) = tokio::sync::oneshot::channel();

@@ -1,5 +1,6 @@
 //! Reads the operations of a client, carries out those that take no time, and begins a job for each of the others.
-//! Bounded: a job holds its bytes of the node's budget, and reading waits for that.
+//! Bounded: a job holds its bytes of the node's budget, and reading waits for that. A publish waits for its
+//! quota before it takes any.
 //! Invariant: a request sees what the client has published and acknowledged before, unless that takes `EARLIER`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use node_core::access::Rate;
 use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -50,6 +52,8 @@ pub struct Input<'a> {
     /// Dropped with the first PONG.
     has_answered: Option<oneshot::Sender<()>>,
     is_congested: bool,
+    /// What a client that has gone has sent is carried out at once, and charged.
+    has_gone: bool,
 }
 
 impl<'a> Input<'a> {
@@ -72,6 +76,7 @@ impl<'a> Input<'a> {
             earlier: watch::Sender::new(()),
             has_answered: Some(has_answered),
             is_congested: false,
+            has_gone: false,
         }
     }
 
@@ -110,6 +115,7 @@ impl<'a> Input<'a> {
             let (taken, needs) = self.take_all(&bytes).await?;
             bytes.drain(..taken);
             if needs > BUFFER_BYTES && self.held.is_none() {
+                self.wait_for_quota().await;
                 self.held = Some(self.allowance.take(needs).await);
                 until = Some(Instant::now() + ARRIVES_WITHIN);
             } else if self.held.is_none() {
@@ -243,6 +249,12 @@ impl<'a> Input<'a> {
             return Ok(());
         }
 
+        // A long publish has waited before it took its budget.
+        if self.held.is_none() {
+            self.wait_for_quota().await;
+        }
+        client.quota.throttle.spend(Rate::Produce, message.bytes());
+
         let published = match client.session.publish(message, client.options.echo) {
             Ok(published) => published,
             Err(SubjectError::Invalid) if client.options.pedantic => return Err("Invalid Publish Subject".to_owned()),
@@ -264,6 +276,14 @@ impl<'a> Input<'a> {
             self.begin_earlier(held, futures::future::join_all(stored.into_iter().chain(published.copies)));
         }
         Ok(())
+    }
+
+    async fn wait_for_quota(&mut self) {
+        let client = self.client;
+        if !self.has_gone && client.quota.is_in_debt(Rate::Produce) {
+            self.send_acks().await;
+            self.has_gone = !Box::pin(client.quota.pause(client.cursors(), &client.output)).await;
+        }
     }
 
     /// Takes a message for the node itself.
@@ -319,6 +339,7 @@ impl<'a> Input<'a> {
     }
 
     async fn begin_acks(&mut self, batch: acks::Batch) {
+        batch.note_read(self.client);
         let held = self.hold(batch.bytes()).await;
         let client = self.client;
         let awaited = self.earlier.subscribe();

@@ -40,6 +40,7 @@ mod ping;
 mod publish;
 mod pull;
 mod push;
+mod quota;
 mod receipt;
 mod source;
 mod stream;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
 use node_core::access::{AccessError, Caller, PasswordSource};
+use node_core::cluster::RegisteredConnection;
 use node_core::seams::Stream;
 use node_core::subjects::SubjectSession;
 use serde::Deserialize;
@@ -72,9 +73,14 @@ pub struct LoggedIn {
 }
 
 /// The error says why the connection has ended; the client has been told if it can be.
-pub async fn log_in(mut stream: Stream, id: u64, shared: &Shared, has_place: bool) -> Result<LoggedIn, String> {
+pub async fn log_in(
+    mut stream: Stream,
+    registered: &RegisteredConnection,
+    shared: &Shared,
+    has_place: bool,
+) -> Result<LoggedIn, String> {
     let access = shared.rooms.cluster.access();
-    let greeting = Greeting { id, via: stream.local_addr(), from: stream.peer_addr() };
+    let greeting = Greeting { id: registered.id(), via: stream.local_addr(), from: stream.peer_addr() };
     let switches = access.switches();
     let told = greeting.line(shared, !switches.requires_login() && !switches.tls_required);
 
@@ -90,7 +96,7 @@ pub async fn log_in(mut stream: Stream, id: u64, shared: &Shared, has_place: boo
 
     let admitted = match options {
         Ok(_) if !has_place => Err("Maximum Connections Exceeded".to_owned()),
-        Ok(options) => admit(shared, caller, &options).await.map(|session| (session, options)),
+        Ok(options) => admit(shared, registered, caller, &options).await.map(|session| (session, options)),
         Err(why) => Err(why),
     };
     match admitted {
@@ -128,7 +134,12 @@ async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, Stri
     })
 }
 
-async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<SubjectSession, String> {
+async fn admit(
+    shared: &Shared,
+    registered: &RegisteredConnection,
+    caller: Caller,
+    options: &Options,
+) -> Result<SubjectSession, String> {
     let access = shared.rooms.cluster.access();
     if let Err(refusal) = access.admits_transport(&caller) {
         access.refuse(&caller, refusal);
@@ -160,5 +171,11 @@ async fn admit(shared: &Shared, caller: Caller, options: &Options) -> Result<Sub
     shared.rooms.cluster.require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
     let subjects = &shared.rooms.subjects;
     let session = subjects.session(caller, vhost).map_err(|_| VIOLATION)?;
-    if subjects.queues().has_vhost(vhost) { Ok(session) } else { Err(format!("There is no virtual host {vhost}")) }
+    if !subjects.queues().has_vhost(vhost) {
+        return Err(format!("There is no virtual host {vhost}"));
+    }
+
+    registered.set_name(options.name.as_str().unwrap_or_default());
+    registered.note_login(&session.caller, vhost).map_err(|_| "maximum account active connections exceeded")?;
+    Ok(session)
 }

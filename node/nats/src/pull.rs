@@ -10,7 +10,7 @@ use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::nats::Headers;
 
 use super::carried::Carried;
@@ -230,7 +230,17 @@ async fn deliver(
     let may_wait = !request.no_wait || expires.is_some();
     let source = Source::new(flow, consumer, !request.no_wait);
 
+    let mut has_some = false;
     while flow.is_wanted() {
+        if flow.client.quota.holds_takes_back() {
+            let waits = may_wait && !(request.no_wait && has_some);
+            let expired = sleep_until(if waits { until } else { at });
+            match Box::pin(source.wait_for_quota(expired)).await? {
+                true => {}
+                false if !flow.is_wanted() => break,
+                false => return ends(if waits { "408 Request Timeout" } else { "404 No Messages" }),
+            }
+        }
         let round = source.round(Demand { messages: left.messages, bytes: left.bytes, may_wait }).await?;
         left.messages = left.messages.saturating_sub(round.messages);
         left.bytes = left.bytes.map(|bytes| bytes.saturating_sub(round.bytes));
@@ -238,7 +248,7 @@ async fn deliver(
             return if left.bytes > Some(0) { ends("409 Batch Completed") } else { Ok(None) };
         }
 
-        let has_some = left.messages < request.batch.max(1) as usize;
+        has_some = left.messages < request.batch.max(1) as usize;
         let _while_it_waits = flow.client.waiting_pulls.subscribe();
         match round.drained {
             _ if Instant::now() >= until => return ends("408 Request Timeout"),

@@ -89,6 +89,9 @@ async fn deliver(
     let mut unasked_bytes = 0;
     let mut has_asked = false;
     while flow.is_wanted() {
+        if flow.client.quota.holds_takes_back() && !Box::pin(source.wait_for_quota(std::future::pending())).await? {
+            break;
+        }
         let permit = flow.permit(consumer)?;
         let keep_in_use = || flow.client.cursors().keep_in_use(&permit, json::ms(consumer.config.inactive_threshold));
         let round = tokio::select! {

@@ -1,6 +1,7 @@
 //! Takes a flow's messages from its consumer's named cursor or reader, a page in each round, and waits for more.
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use model::stream::{LeaseVerdict, Receipt};
+use node_core::access::Rate;
 use node_core::cursors::{
     Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, LinePlace, ReadWatermark, StreamError, TakeRequest,
 };
@@ -39,6 +40,7 @@ pub struct Demand {
 }
 
 /// What a round has sent.
+#[derive(Default)]
 pub struct Round {
     pub messages: usize,
     pub bytes: usize,
@@ -89,24 +91,62 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Takes one page, and sends it.
-    pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
-        match &self.kind {
-            Kind::Cursor(place) => self.take(demand.may_wait.then_some(*place), demand).await,
-            Kind::Reader(reader) => Box::pin(self.read(reader, demand)).await,
+    /// Waits outside the line until the quotas allow a take. Returns false if `expired` comes first, or the flow
+    /// is not wanted.
+    pub async fn wait_for_quota(&self, expired: impl Future<Output = ()>) -> Result<bool, StreamError> {
+        let flow = self.flow;
+        if let Kind::Cursor(place) = &self.kind {
+            place.leave();
+        }
+        let permit = flow.permit(self.consumer)?;
+        let expires_ms = json::ms(self.consumer.config.inactive_threshold);
+        // A pull that ends at once is a use too.
+        if expires_ms.is_some() {
+            flow.client.cursors().note_in_use(&permit).await?;
+        }
+        tokio::select! {
+            biased;
+            () = flow.unwanted() => Ok(false),
+            () = expired => Ok(false),
+            () = flow.client.quota.wait_to_take() => Ok(true),
+            gone = flow.client.cursors().keep_in_use(&permit, expires_ms), if expires_ms.is_some() => Err(gone),
         }
     }
 
-    async fn take(&self, place: Option<&LinePlace>, demand: Demand) -> Result<Round, StreamError> {
+    /// Takes one page, and sends it.
+    pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
+        let reserved = self.reserve().await;
+        // The rounds that had their turn earlier may have used up the quota.
+        if self.flow.client.quota.is_in_debt(Rate::Consume) {
+            return Ok(Round::default());
+        }
+        match &self.kind {
+            Kind::Cursor(place) => self.take(demand.may_wait.then_some(*place), demand, reserved).await,
+            Kind::Reader(reader) => Box::pin(self.read(reader, demand, reserved)).await,
+        }
+    }
+
+    async fn take(
+        &self,
+        place: Option<&LinePlace>,
+        demand: Demand,
+        reserved: Reserved<'a>,
+    ) -> Result<Round, StreamError> {
         let Self { flow, consumer, .. } = *self;
         let client = flow.client;
-        let reserved = self.reserve().await;
         let (take, fit) = self.request(demand, reserved.bytes);
         let permit = flow.permit(consumer)?;
 
         let mut handover = self.handover();
         let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
         let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
+        if client.quota.limits_writes()
+            && consumer.config.acks.ack_policy != AckPolicy::None
+            && let Ok(leases) = consumer.leases()
+        {
+            let names = format!("{}.{}", flow.stream_name(), flow.cursor.name);
+            client.quota.leases.note(&names, &permit, &leases, &page, &leased);
+        }
         // Carried acknowledgements may free messages that only the next plan sees, as with order by key.
         let has_carried = flow.carried.lock().note_committed();
         let drained = (!has_carried && page.left == 0).then_some(page.seen);
@@ -142,9 +182,8 @@ impl<'a> Source<'a> {
         sent.map(|()| Round { messages: sender.messages, bytes: sender.bytes, drained })
     }
 
-    async fn read(&self, reader: &KnownReader, demand: Demand) -> Result<Round, StreamError> {
+    async fn read(&self, reader: &KnownReader, demand: Demand, reserved: Reserved<'a>) -> Result<Round, StreamError> {
         let flow = self.flow;
-        let reserved = self.reserve().await;
         let (take, fit) = self.request(demand, reserved.bytes);
         let permit = flow.permit(self.consumer)?;
         let (page, leased, pull) = flow.client.cursors().pull_reader(&permit, reader, take, fit).await?;
@@ -160,6 +199,8 @@ impl<'a> Source<'a> {
         client.output.wait_for_space().await;
         let turn = client.turns.acquire().await.ok();
         let (memory, bytes) = client.shared.budget.fetch(TAKE_BYTES).await;
+        // A page of more than a second's worth would make long pauses.
+        let bytes = client.quota.throttle.rate(Rate::Consume).map_or(bytes, |rate| bytes.min(rate as usize));
         Reserved { _turn: turn, _memory: memory, bytes }
     }
 

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
-use node_core::access::{Delete, Describe, Permit, Read};
+use node_core::access::{Delete, Describe, Permit, Rate, Read};
 use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
 use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
@@ -131,13 +131,11 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     ];
     let headers = headers_of(&entry, &subject, &own.each_ref().map(|(name, _)| *name));
     let headers = own.iter().fold(headers, |block, (name, value)| block.with(name, value));
+    let headers = headers.build();
+    let payload = entry.record.value.as_deref().unwrap_or_default();
+    client.quota.throttle.spend(Rate::Consume, headers.len() + payload.len());
     client.output.wait_for_space().await;
-    client.answer_only(
-        Recipients::ReadersOf(name),
-        inbox,
-        &headers.build(),
-        entry.record.value.as_deref().unwrap_or_default(),
-    );
+    client.answer_only(Recipients::ReadersOf(name), inbox, &headers, payload);
 }
 
 fn refuses_direct(client: &Client, stream: &cursors::StreamHandle) -> bool {
