@@ -9,5 +9,6 @@ mod queues;
 mod redis;
 mod strict;
 mod support;
+mod throttled;
 mod unsent;
 mod user_id;

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Operation;
-use node_core::access::{Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Read};
+use node_core::access::{
+    Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Rate, Read, Throttle,
+};
 use node_core::cluster::RegisteredConnection;
 use node_core::cursors::{Cursors, Handover, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
@@ -67,6 +69,10 @@ impl Client {
         &self.shared.rooms.access
     }
 
+    pub fn throttle(&self) -> &Throttle {
+        self.registered.throttle()
+    }
+
     pub fn queues(&self) -> &Queues {
         &self.shared.rooms.queues
     }
@@ -88,21 +94,22 @@ impl Client {
         self.login.lock().caller.clone()
     }
 
-    pub fn log_in(&self, principal: Principal) {
+    pub fn log_in(&self, principal: Principal) -> Result<()> {
         let caller = Arc::new(self.at_first.as_principal(principal));
-        *self.login.lock() = Login { visit: Some(self.visit(&caller)), caller };
+        *self.login.lock() = Login { visit: Some(self.visit(&caller)?), caller };
+        Ok(())
     }
 
-    fn visit(&self, caller: &Caller) -> InsecureClientGuard {
-        self.registered.note_login(caller, "");
-        self.access().visit(caller)
+    fn visit(&self, caller: &Caller) -> Result<InsecureClientGuard> {
+        self.registered.note_login(caller, "").map_err(|_| Failure::NoPlace)?;
+        Ok(self.access().visit(caller))
     }
 
     /// Makes the connection as it was when it began.
     pub fn reset(&self) {
         self.channels.clear();
         *self.login.lock() = Login { caller: self.at_first.clone(), visit: None };
-        self.registered.note_login(&self.at_first, "");
+        let _or_the_next_command_is_refused = self.registered.note_login(&self.at_first, "");
         self.registered.set_name("");
         self.output.set_protocol(Protocol::Resp2);
     }
@@ -119,7 +126,9 @@ impl Client {
             self.access().refuse(caller, refusal);
             return Err(Failure::Refused("NOAUTH Authentication required.".to_owned()));
         }
-        visit.get_or_insert_with(|| self.visit(caller));
+        if visit.is_none() {
+            *visit = Some(self.visit(caller)?);
+        }
         Ok(())
     }
 
@@ -153,6 +162,21 @@ impl Client {
         }
         handover.note_all_sent();
         Ok(())
+    }
+
+    pub fn has_read_too_much(&self) -> bool {
+        !self.throttle().debt(Rate::Consume).is_zero()
+    }
+
+    /// Waits until the quota allows a read. As a blocked read does, the wait ends with the client, and gives way
+    /// to large requests behind it.
+    pub async fn wait_to_read(&self) -> std::result::Result<(), End> {
+        tokio::select! {
+            biased;
+            () = self.throttle().wait(Rate::Consume) => Ok(()),
+            _ = self.has_left.wait() => Err(End::Closed),
+            () = self.holds_too_long() => Ok(()),
+        }
     }
 
     /// A large request keeps the result for as long as it holds budget.

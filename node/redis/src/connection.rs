@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
-use super::failure::End;
+use super::failure::{End, NO_PLACE};
 use super::input::{Input, LOGIN_WITHIN};
 use super::pipeline::Pipeline;
 use super::{LISTENER, Shared};
@@ -54,7 +54,7 @@ async fn open(
     };
 
     if !has_place {
-        return refuse(stream, "max number of clients reached".to_owned()).await;
+        return refuse(stream, NO_PLACE.to_owned()).await;
     }
     if let Err(refusal) = access.admits_transport(&caller) {
         return refuse(stream, access.refuse(&caller, refusal).to_string()).await;

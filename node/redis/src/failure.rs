@@ -7,6 +7,9 @@ use node_core::subjects::ChannelError;
 
 pub type Result<T> = std::result::Result<T, Failure>;
 
+/// Redis' words at any limit of connections.
+pub const NO_PLACE: &str = "max number of clients reached";
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The text of an error reply, which begins with its code. Nothing has changed.
@@ -21,6 +24,8 @@ pub enum Failure {
     NoMemory,
     /// The cluster does not answer. A change may have been made.
     Unavailable(String),
+    /// The client's user has all the connections that it may. The connection ends after the error.
+    NoPlace,
     End(End),
 }
 

@@ -1,19 +1,21 @@
 //! Reads the requests of a connection ahead of their commands, and so notices a client that leaves while it is blocked.
 //! Invariants: memory is taken from the node's budget as bytes arrive, never by an announced length; a client that has
-//! yet to log in takes none, and has one small request read at a time.
+//! yet to log in takes none, and has one small request read at a time; a write waits for its quota before it takes any.
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use node_core::access::Rate;
 use node_core::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
-use wire::resp::{Decoder, Limits, Request};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use wire::resp::{Command, Decoder, Limits, Request, Verb};
 
 use super::client::Client;
 use super::failure::End;
 use super::output::{STALL, STEP_WITHIN};
+use super::quota::{self, Writes};
 
 /// How long a client has to log in, if it must. People type their password at `redis-cli`.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);
@@ -61,13 +63,23 @@ pub struct Input<'a, R> {
     allowance: ConnectionBudget,
     /// Set while the client has yet to log in.
     login_until: Option<Instant>,
+    writes: Writes,
 }
 
 impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
     pub fn new(client: &'a Client, socket: R) -> Self {
         let allowance = client.shared.budget.connection();
         let own = Arc::new(Semaphore::new(SMALL_BYTES));
-        Self { client, socket, bytes: BytesMut::new(), decoder: Decoder::default(), own, allowance, login_until: None }
+        Self {
+            client,
+            socket,
+            bytes: BytesMut::new(),
+            decoder: Decoder::default(),
+            own,
+            allowance,
+            login_until: None,
+            writes: Writes::default(),
+        }
     }
 
     /// Hands on the requests until there are no more.
@@ -75,7 +87,8 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         loop {
             let mut next = self.next().await;
             let is_last = next.is_err();
-            let answered = next.as_mut().ok().filter(|_| self.login_until.is_some()).map(|received| {
+            let renames = next.as_ref().is_ok_and(|next| self.metered(&next.request).is_some_and(quota::renames));
+            let answered = next.as_mut().ok().filter(|_| renames || self.login_until.is_some()).map(|received| {
                 let (turn, answered) = oneshot::channel();
                 received.hold.turn = Some(turn);
                 answered
@@ -85,9 +98,34 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             if !matches!(timeout(STALL, requests.send(next)).await, Ok(Ok(()))) || is_last {
                 return;
             }
-            if let Some(answered) = answered {
-                let _only_ever_dropped = answered.await;
+            match answered {
+                Some(answered) if self.login_until.is_some() => drop(answered.await),
+                Some(answered) => self.while_here(answered).await,
+                None => {}
             }
+        }
+    }
+
+    /// The request's command, if any client has a quota.
+    fn metered(&self, request: &Request) -> Option<Verb> {
+        if self.client.throttle().has_quotas() { Command::of(&request.words).ok().map(|it| it.verb) } else { None }
+    }
+
+    /// Waits, and reads a little ahead to notice a client that has left; what it has sent is then carried out at once.
+    /// Behind more bytes only a reply can show that the client has gone, so the wait ends after `STALL`.
+    async fn while_here(&mut self, wait: impl Future) {
+        let leaves = async {
+            while self.bytes.len() < SMALL_BYTES {
+                if self.read(None).await.is_err() {
+                    return;
+                }
+            }
+            sleep(STALL).await;
+        };
+        tokio::select! {
+            biased;
+            _ = wait => {}
+            () = leaves => {}
         }
     }
 
@@ -95,6 +133,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         let mut hold = Hold::default();
         let mut covered = SMALL_BYTES;
         let mut step_until = None;
+        let mut has_waited = false;
         loop {
             let is_stranger = self.client.is_stranger();
             self.login_until = is_stranger.then(|| self.login_until.unwrap_or_else(|| Instant::now() + LOGIN_WITHIN));
@@ -102,6 +141,21 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             let request = self.decoder.next(&mut self.bytes, limits).map_err(Ended::Protocol)?;
 
             let bytes = request.as_ref().map_or(self.decoder.bytes() + self.bytes.len(), |request| request.bytes);
+            let client = self.client;
+            let verb = request.as_ref().and_then(|request| self.metered(request)).filter(|_| !is_stranger);
+            // A large request takes budget before its command is known.
+            let is_large = request.is_none() && bytes > covered && !is_stranger && client.throttle().has_quotas();
+            let is_write = is_large || verb.is_some_and(quota::writes);
+            if is_write && !std::mem::replace(&mut has_waited, true) && self.writes.must_wait(client) {
+                Box::pin(self.while_here(client.throttle().wait(Rate::Produce))).await;
+                if request.is_none() {
+                    continue;
+                }
+            }
+            if let Some((verb, request)) = verb.zip(request.as_ref()) {
+                self.writes.count(client, verb, request);
+            }
+
             while !is_stranger && bytes > covered {
                 timeout(STALL, hold.step(&self.allowance, self.client)).await.map_err(|_| late("finds no memory"))?;
                 covered += STEP_BYTES;

@@ -28,6 +28,7 @@ mod failure;
 mod input;
 mod output;
 mod pipeline;
+mod quota;
 mod stats;
 mod transactions;
 mod words;

@@ -11,7 +11,7 @@ use futures::stream::FuturesOrdered;
 use model::GroupId;
 use model::controller::security::Operation;
 use model::planted::{self, Bug};
-use node_core::access::{Read, Write};
+use node_core::access::{Rate, Read, Write};
 use node_core::metrics::ApiLabel;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,9 +20,10 @@ use wire::resp::{Command, Keys, Kind, Reply, Verb};
 use super::LISTENER;
 use super::client::Client;
 use super::commands::{self, append, deletion, strings};
-use super::failure::{End, Failure, Result};
+use super::failure::{End, Failure, NO_PLACE, Result};
 use super::input::{Ended, Hold, Next, Received};
 use super::output::bytes_of;
+use super::quota;
 use super::transactions::{Queued, Transaction};
 use super::words::Words;
 
@@ -199,6 +200,13 @@ impl<'a> Pipeline<'a> {
             return self.reject(failure).await;
         }
 
+        // A read that may block waits by itself, within its time.
+        let waits_here = self.transaction.is_some() || command.keys != Keys::Streams;
+        if quota::reads(command.verb) && waits_here && self.client.has_read_too_much() {
+            self.leave_running(0).await?;
+            self.client.wait_to_read().await?;
+        }
+
         let is_at_once = matches!(command.verb, Verb::Multi | Verb::Exec | Verb::Discard | Verb::Quit | Verb::Reset);
         match &mut self.transaction {
             _ if is_at_once => self.steer(Job::new(command, request.words, hold)).await,
@@ -287,10 +295,16 @@ impl<'a> Pipeline<'a> {
             self.running.push_back(Box::pin(async move { (job, appended.await) }));
         } else {
             self.leave_running(0).await?;
+            let replied = client.output.replied();
             let may_run = !self.is_halted || !job.is_change();
             let result = if may_run { job.run(client).await } else { Err(Failure::err(NOT_RUN)) };
             self.halt_if_denied(&job, &result);
-            conclude(client, &job, result).await?;
+            let is_read = quota::reads(job.command.verb) && !matches!(result, Ok(Reply::NullArray));
+            let flow = conclude(client, &job, result).await;
+            if is_read {
+                client.throttle().spend(Rate::Consume, client.output.replied() - replied);
+            }
+            flow?;
         }
         Ok(())
     }
@@ -388,6 +402,10 @@ async fn answer(client: &Client, result: Result<Reply>) -> Flow {
         Err(Failure::Refused(text) | Failure::Denied(text)) => Reply::Error(text),
         Err(Failure::NoKey | Failure::NoGroup) => Reply::Error("ERR no such key".to_owned()),
         Err(Failure::NoMemory) => Reply::Error("TRYAGAIN this node has no memory for the reply".to_owned()),
+        Err(Failure::NoPlace) => {
+            client.put(Reply::Error(format!("ERR {NO_PLACE}"))).await;
+            return Err(End::Failed(NO_PLACE.to_owned()));
+        }
         Err(Failure::Unavailable(why)) => return Err(End::Failed(why)),
         Err(Failure::End(end)) => return Err(end),
     };

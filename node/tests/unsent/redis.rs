@@ -22,7 +22,7 @@ pub fn send(node: &Node, commands: &str) -> TcpStream {
     socket
 }
 
-fn replies(mut socket: TcpStream) -> String {
+pub fn replies(mut socket: TcpStream) -> String {
     let mut replies = String::new();
     socket.read_to_string(&mut replies).unwrap();
     replies

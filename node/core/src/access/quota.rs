@@ -83,6 +83,11 @@ impl Throttle {
         state.waited + state.waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// Whether any client has a quota. If none has, a door can skip its own preparations.
+    pub fn has_quotas(&self) -> bool {
+        self.0.meters.version() != 0
+    }
+
     async fn wait_in_line(&self, rate: Rate) {
         let _counted = Waiter::new(self);
         let _first = self.0.waiting[rate as usize].lock().await;

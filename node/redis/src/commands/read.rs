@@ -142,9 +142,15 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
     let mut reader = Reader { client, handover: &handover, places: &places, options, began, until, is_first: true };
     reader.check(&keys).await?;
 
+    let quota_until = until.filter(|_| may_answer_nothing(&sources, options)).unwrap_or(began + FOR_EVER);
     let mut blocked = None;
     let mut counted = None;
     loop {
+        // A transaction has waited before its EXEC.
+        let must_wait = may_block && client.has_read_too_much();
+        if must_wait && !Box::pin(reader.wait_for_quota(&mut sources, quota_until)).await? {
+            return Ok(Reply::NullArray);
+        }
         let changes = client.access().changes();
         let all = match reader.look_at_all(&mut sources).await {
             Err(Failure::NoMemory) => {
@@ -186,6 +192,16 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         drop(waits);
         client.shared.running.ended(&keys).await;
     }
+}
+
+/// Whether a quota may let the BLOCK end though there are entries. The client's next `$` or `+` would skip them, and it
+/// would take its history for empty.
+fn may_answer_nothing(sources: &[Source<'_>], options: Options<'_>) -> bool {
+    sources.iter().all(|source| match source.begin {
+        Begin::After(_) => options.member.is_none(),
+        Begin::Unread => true,
+        Begin::New | Begin::Newest => false,
+    })
 }
 
 /// Counts the client among the consumers of those keys that exist.
@@ -249,6 +265,23 @@ impl<'a> Reader<'a> {
             Ok(())
         };
         checked.await.map_err(|failure| member.explain(failure, key))
+    }
+
+    /// Waits for the client's quota, outside the groups' lines. Returns false if `until` comes first.
+    async fn wait_for_quota(self, sources: &mut [Source<'a>], until: Instant) -> Result<bool> {
+        // `$` means the time of the command.
+        for source in sources {
+            if source.begin == Begin::New {
+                let _found_again = self.look(source).boxed().await;
+            }
+        }
+        self.client.output.release();
+        self.places.lock().clear();
+
+        match timeout_at(until, self.client.wait_to_read()).await {
+            Ok(waited) => waited.map(|()| true).map_err(Failure::End),
+            Err(_) => Ok(false),
+        }
     }
 
     /// A take from a stream without a majority would outlast the BLOCK.

@@ -64,7 +64,7 @@ pub async fn auth(client: &Client, words: Words<'_>) -> Result<Reply> {
 
 async fn log_in(client: &Client, user: &[u8], password: &[u8]) -> Result<()> {
     match client.access().log_in(&client.caller(), user, password, PasswordSource::Users).await {
-        Ok(principal) => client.log_in(principal),
+        Ok(principal) => client.log_in(principal)?,
         Err(unsure @ AccessError::Unsure) => return Err(Failure::Unavailable(unsure.to_string())),
         Err(_) => {
             return Err(Failure::Refused("WRONGPASS invalid username-password pair or user is disabled.".to_owned()));
