@@ -1,15 +1,19 @@
-//! `flotilla connection ls|close`: the clients of all nodes and protocols.
+//! `flotilla connection ls|top|close`: the clients of all nodes and protocols.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use node_core::cluster::{ClientReport, NodeReport};
+use node_core::cluster::{ClientReport, NodeReport, UserTraffic};
 use node_core::seams::formats::V18;
 use serde_json::{Value, json};
 
 use super::output::{Format, bytes, known, print, time, warn};
 use super::{delete, get, segment, terminal};
+
+/// The users, and the connections, that `top` shows.
+const BUSIEST: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -20,6 +24,9 @@ pub enum Verb {
         #[arg(long)]
         all: bool,
     },
+    /// Show the users and the connections that move the most bytes per second
+    #[command(after_help = "Examples:\n  flotilla connection top")]
+    Top,
     /// Close a connection; its client may connect again
     #[command(after_help = "Examples:\n  flotilla connection close 10.0.0.7:51234")]
     Close {
@@ -30,7 +37,10 @@ pub enum Verb {
 
 pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
     match verb {
-        Verb::Ls { all } => print(format, &list(address, all || format == Format::Table).await?, |all| table(all))?,
+        Verb::Ls { all } => {
+            print(format, &list(address, all || format == Format::Table).await?, |all| table(all.iter()))?
+        }
+        Verb::Top => top(&list(address, true).await?, format)?,
         Verb::Close { connection } => close(address, &connection, format).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -52,6 +62,31 @@ async fn list(address: &str, all: bool) -> anyhow::Result<Vec<ClientReport>> {
     Ok(clients)
 }
 
+fn top(clients: &[ClientReport], format: Format) -> anyhow::Result<()> {
+    let mut users = UserTraffic::of(clients);
+    users.truncate(BUSIEST);
+    let mut busiest = Vec::from_iter(clients);
+    busiest.sort_by_key(|client| Reverse(client.rate()));
+    busiest.truncate(BUSIEST);
+
+    print(format, &json!({ "users": users, "connections": busiest }), |_| {
+        let rows: Vec<_> = users.iter().map(user_row).collect();
+        let by_user = terminal::table(["USER", "CONNECTIONS", "IN/S", "OUT/S", "THROTTLED"], &rows, &[]);
+        format!("{by_user}\n{}", table(busiest.iter().copied()))
+    })
+}
+
+fn user_row(sum: &UserTraffic<'_>) -> [String; 5] {
+    let rest = if sum.partial { "+?" } else { "" };
+    [
+        or_dash(sum.user),
+        sum.connections.to_string(),
+        bytes(sum.traffic.rate_in) + rest,
+        bytes(sum.traffic.rate_out) + rest,
+        seconds(sum.traffic.throttled_ms),
+    ]
+}
+
 async fn close(address: &str, wanted: &str, format: Format) -> anyhow::Result<()> {
     let clients = list(address, true).await?;
     let found = clients.iter().filter(|client| client.connection.name == wanted || from(client) == wanted);
@@ -64,16 +99,28 @@ async fn close(address: &str, wanted: &str, format: Format) -> anyhow::Result<()
     print(format, &name, |name| format!("closed {name}\n"))
 }
 
-fn table(clients: &[ClientReport]) -> String {
-    let head =
-        ["FROM", "NODE", "PROTOCOL", "USER", "VHOST", "CHANNELS", "SINCE", "IN", "OUT", "IN/S", "OUT/S", "CLIENT"];
-    let rows: Vec<_> = clients.iter().map(row).collect();
-    terminal::table(head, &rows, &["CHANNELS", "IN", "OUT", "SINCE", "VHOST"])
+fn table<'a>(clients: impl Iterator<Item = &'a ClientReport>) -> String {
+    let head = [
+        "FROM",
+        "NODE",
+        "PROTOCOL",
+        "USER",
+        "VHOST",
+        "CHANNELS",
+        "SINCE",
+        "IN",
+        "OUT",
+        "IN/S",
+        "OUT/S",
+        "THROTTLED",
+        "CLIENT",
+    ];
+    let rows: Vec<_> = clients.map(row).collect();
+    terminal::table(head, &rows, &["CHANNELS", "IN", "OUT", "SINCE", "VHOST", "THROTTLED"])
 }
 
-fn row(client: &ClientReport) -> [String; 12] {
+fn row(client: &ClientReport) -> [String; 13] {
     let ClientReport { connection, protocol, traffic } = client;
-    let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     let name = connection.client.get("connection_name").or(connection.client.get("product"));
     [
         from(client),
@@ -87,8 +134,17 @@ fn row(client: &ClientReport) -> [String; 12] {
         known(traffic.map(|traffic| bytes(traffic.bytes_out))),
         known(traffic.map(|traffic| bytes(traffic.rate_in))),
         known(traffic.map(|traffic| bytes(traffic.rate_out))),
+        known(traffic.map(|traffic| seconds(traffic.throttled_ms))),
         or_dash(name.map_or("", String::as_str)),
     ]
+}
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
+fn seconds(ms: u64) -> String {
+    format!("{} s", ms.div_ceil(1_000))
 }
 
 fn from(client: &ClientReport) -> String {

@@ -24,6 +24,7 @@ mod readiness;
 mod replicas;
 mod rules;
 mod security;
+mod tally;
 mod topics;
 mod two_replicas;
 mod types;
@@ -40,7 +41,7 @@ use crate::base::Base;
 use crate::throttle::Throttle;
 
 pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-pub use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
+pub use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
 pub use crate::peer::questions::{Channels, Member, NodeState, Quorum};
 pub use auto_create::random_topic_id;
 pub use channels::ListedChannel;

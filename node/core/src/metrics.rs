@@ -12,6 +12,7 @@ mod open_transactions;
 mod queues;
 mod subjects;
 mod transaction_ends;
+mod users;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -40,9 +41,10 @@ pub use self::open_transactions::{LongTransactionLabel, OpenTransactions, Transa
 pub use self::queues::{QueueRow, Queues};
 pub use self::subjects::Subjects;
 pub use self::transaction_ends::TransactionEnds;
+pub(crate) use self::users::UserCounters;
 
 /// Topics that get a label of their own; a scrape stays small whatever clients create.
-pub const TOPICS_LABELLED_MAX: usize = 200;
+pub const TOPICS_LABELLED_MAX: usize = labels::LABELLED_MAX;
 
 /// Label: one API of one protocol.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -157,7 +159,7 @@ pub struct Metrics {
     pub health: Health,
 }
 
-/// Bytes and records through the node, by topic; messages by subject and by channel; and transactions.
+/// Bytes and records through the node, by topic; bytes by user; messages by subject and by channel; and transactions.
 #[derive(Default)]
 pub struct Traffic {
     /// Bytes of committed batches appended through this node.
@@ -171,6 +173,7 @@ pub struct Traffic {
     pub subjects: Subjects,
     pub channels: Channels,
     pub transactions: TransactionEnds,
+    pub(crate) users: users::Users,
 }
 
 /// Fetch sessions (KIP-227). Clones are the same metrics.
@@ -388,6 +391,7 @@ impl Metrics {
         metrics.traffic.subjects.register(&mut metrics.registry);
         metrics.traffic.channels.register(&mut metrics.registry);
         metrics.traffic.transactions.register(&mut metrics.registry);
+        metrics.traffic.users.register(&mut metrics.registry);
         metrics.compaction.register(&mut metrics.registry);
         metrics.lags.register(&mut metrics.registry);
         metrics.queues.register(&mut metrics.registry);
@@ -415,14 +419,7 @@ impl Metrics {
 
     /// The bounded label of a topic.
     pub fn topic(&self, name: &str) -> TopicLabel {
-        let mut labelled = self.topics_labelled.lock();
-        let known = labelled.contains(name);
-        if !known && labelled.len() < TOPICS_LABELLED_MAX {
-            labelled.insert(name.to_owned());
-        } else if !known {
-            return TopicLabel { topic: "other".to_owned() };
-        }
-        TopicLabel { topic: name.to_owned() }
+        TopicLabel { topic: labels::admit(&mut self.topics_labelled.lock(), name) }
     }
 
     /// The counters of a topic, for callers that want to avoid a lookup per update.

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
+use super::tally::Tally;
 use crate::access::{Caller, Throttle};
 use crate::metrics::ListenerLabel;
 use crate::peer::channels::ChannelReport;
@@ -43,6 +44,7 @@ struct Open {
     has_published: bool,
     meter: Arc<ByteMeter>,
     throttle: Throttle,
+    tally: Tally,
     /// Rates count from the older sample to the present.
     older: Sample,
     newer: Sample,
@@ -61,7 +63,7 @@ impl Sample {
         Self { at, bytes_in: meter.read.load(Ordering::Relaxed), bytes_out: meter.written.load(Ordering::Relaxed) }
     }
 
-    fn traffic_since(self, earlier: Self) -> ClientTraffic {
+    fn traffic_since(self, earlier: Self, throttled: Duration) -> ClientTraffic {
         // The first bytes of a new connection would make a huge rate.
         let seconds = (self.at - earlier.at).as_secs_f64().max(1.0);
         let rate = |bytes: u64| (bytes as f64 / seconds).ceil() as u64;
@@ -70,6 +72,7 @@ impl Sample {
             bytes_out: self.bytes_out,
             rate_in: rate(self.bytes_in - earlier.bytes_in),
             rate_out: rate(self.bytes_out - earlier.bytes_out),
+            throttled_ms: throttled.as_millis() as u64,
         }
     }
 }
@@ -143,6 +146,7 @@ impl RegisteredConnection {
         }
 
         if let Some(open) = all.get_mut(&self.number) {
+            open.tally.set_user(self.cluster.metrics().traffic.users.of(user));
             let connection = &mut open.report.connection;
             connection.user = user.to_owned();
             connection.vhost = vhost.to_owned();
@@ -270,6 +274,7 @@ impl Cluster {
             report,
             channels,
             has_published: false,
+            tally: Tally::new(meter.clone(), throttle.clone()),
             meter,
             throttle: throttle.clone(),
             older: first,
@@ -282,10 +287,11 @@ impl Cluster {
         (RegisteredConnection { cluster: self.clone(), number, throttle }, closed)
     }
 
-    /// Moves the start of the rates forward. Call it about once a second.
+    /// Moves the start of the rates forward, and updates the users' metrics. Call it about once a second.
     pub(crate) fn sample_connections(&self) {
         let now = Instant::now();
         for open in self.0.connections.open.lock().values_mut() {
+            open.tally.add_new();
             if now - open.newer.at >= SAMPLE_INTERVAL {
                 open.older = std::mem::replace(&mut open.newer, Sample::of(&open.meter, now));
             }
@@ -298,7 +304,7 @@ impl Cluster {
         let report = |open: &Open| ClientReport {
             connection: open.connection(),
             protocol: open.report.protocol.clone(),
-            traffic: Some(Sample::of(&open.meter, now).traffic_since(open.older)),
+            traffic: Some(Sample::of(&open.meter, now).traffic_since(open.older, open.throttle.throttled())),
         };
         self.0.connections.open.lock().values().map(report).collect()
     }
@@ -371,8 +377,8 @@ mod tests {
         for (after_ms, rate_in) in [(5_000, 100), (0, 500)] {
             let now = Sample { at: earlier.at + Duration::from_millis(after_ms), bytes_in: 1_500, bytes_out: 50 };
             assert_eq!(
-                now.traffic_since(earlier),
-                ClientTraffic { bytes_in: 1_500, bytes_out: 50, rate_in, rate_out: 0 }
+                now.traffic_since(earlier, Duration::from_secs(2)),
+                ClientTraffic { bytes_in: 1_500, bytes_out: 50, rate_in, rate_out: 0, throttled_ms: 2_000 }
             );
         }
     }

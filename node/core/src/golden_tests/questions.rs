@@ -110,7 +110,7 @@ fn answers() {
             ReachedBounds: Answered::ReachedBounds(Report(reached_bounds())),
                 Answered::ReachedBounds(Report(vec![taken_name()]));
             ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
-            Clients: Answered::Clients(Report(vec![client()]));
+            Clients: Answered::Clients(Report(vec![client(0)])), Answered::Clients(Report(vec![client(5)]));
             Strings: Answered::Strings(Report(strings));
             Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
             ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
@@ -277,8 +277,8 @@ fn connection() -> ConnectionReport {
     }
 }
 
-fn client() -> ClientReport {
-    let traffic = ClientTraffic { bytes_in: 1 << 40, bytes_out: 2, rate_in: 3, rate_out: 4 };
+fn client(throttled_ms: u64) -> ClientReport {
+    let traffic = ClientTraffic { bytes_in: 1 << 40, bytes_out: 2, rate_in: 3, rate_out: 4, throttled_ms };
     ClientReport { connection: connection(), protocol: "amqp".to_owned(), traffic: Some(traffic) }
 }
 

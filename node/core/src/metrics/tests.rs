@@ -13,6 +13,18 @@ fn topic_labels_are_bounded() {
 }
 
 #[test]
+fn the_users_beyond_the_labels_share_one() {
+    let metrics = Metrics::new();
+    for user in (0..labels::LABELLED_MAX + 3).chain([7]) {
+        metrics.traffic.users.of(&format!("u{user}")).sent_bytes.inc_by(2);
+    }
+    let page = metrics.encode();
+    for line in ["{user=\"u7\"} 4", "{user=\"other\"} 6"] {
+        assert!(page.contains(&format!("\nflotilla_user_sent_bytes_total{line}\n")), "{line} is not in {page}");
+    }
+}
+
+#[test]
 fn encodes_what_was_observed() {
     let metrics = Metrics::new();
     metrics.requests.get_or_create(&ApiLabel { protocol: "kafka", api: "Produce".into() }).observe(0.002);
