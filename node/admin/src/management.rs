@@ -9,6 +9,7 @@ mod exchanges;
 mod fields;
 mod health;
 mod import;
+mod limits;
 mod listing;
 mod messages;
 mod nodes;
@@ -45,6 +46,7 @@ pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, RequiredAccess) -> 
         (RequiredAccess::new(Role::Management, AccessKind::Use), message_routes()),
         (RequiredAccess::new(Role::Management, AccessKind::Change), declaring_routes()),
         (RequiredAccess::new(Role::Policymaker, AccessKind::Change), policy_routes()),
+        (RequiredAccess::VIEW, viewing_routes()),
         (RequiredAccess::new(Role::Operator, AccessKind::Look), export_routes().route_layer(imports.clone())),
         (RequiredAccess::OPERATE, operating_routes().route_layer(imports)),
         (RequiredAccess::SEE_SECURITY, security_routes()),
@@ -85,6 +87,8 @@ fn topology_routes() -> Router<Rooms> {
         .route("/api/policies", get(policies::list))
         .route("/api/policies/{vhost}", get(policies::list))
         .route("/api/policies/{vhost}/{name}", get(policies::one))
+        .route("/api/vhost-limits", get(limits::of_vhosts))
+        .route("/api/vhost-limits/{vhost}", get(limits::of_vhosts))
 }
 
 fn message_routes() -> Router<Rooms> {
@@ -106,6 +110,12 @@ fn policy_routes() -> Router<Rooms> {
     Router::new().route("/api/policies/{vhost}/{name}", put(policies::set).delete(policies::delete))
 }
 
+fn viewing_routes() -> Router<Rooms> {
+    Router::new()
+        .route("/api/user-limits", get(limits::of_users))
+        .route("/api/user-limits/{user}", get(limits::of_users))
+}
+
 fn export_routes() -> Router<Rooms> {
     Router::new()
         .route("/api/definitions", get(definitions::export))
@@ -121,6 +131,8 @@ fn operating_routes() -> Router<Rooms> {
         .route("/api/feature-flags/{name}/enable", put(overview::enable_feature_flag))
         .route("/api/connections/{name}", delete(connections::close))
         .route("/api/connections/username/{user}", delete(connections::close_of_user))
+        .route("/api/user-limits/{user}/{key}", put(limits::set).delete(limits::delete))
+        .route("/api/vhost-limits/{vhost}/{key}", put(limits::set).delete(limits::delete))
 }
 
 fn security_routes() -> Router<Rooms> {

@@ -18,7 +18,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         "users": [{ "name": "ann", "password_hash": "secret" }],
         "permissions": [{ "user": "ann", "vhost": "shop", "configure": "", "write": "", "read": ".*" }],
         "global_parameters": [{ "name": "internal_cluster_id", "value": "x" }],
-        "parameters": [{ "component": "vhost-limits", "vhost": "shop", "name": "limits" }],
+        "parameters": [{ "component": "vhost-limits", "vhost": "shop", "name": "limits", "value": { "max-pets": 1 } }],
         "vhosts": [{ "name": "shop" }],
         "queues": [
             { "name": "old" }, { "name": "other", "durable": false }, { "name": "new", "vhost": "shop", "durabel": false },
@@ -40,7 +40,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ("queue", "bad", "shop", "x-overflow"),
         ("queue", "queues[4]", "shop", "`name`"),
         ("binding", "amq.topic -> bad (k)", "shop", "no queue 'bad'"),
-        ("parameter", "limits", "shop", "no limits"),
+        ("limit", "limits", "shop", "no limit"),
         ("user", "ann", "", "only an administrator"),
         ("permission", "ann", "shop", "only an administrator"),
     ];

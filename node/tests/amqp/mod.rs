@@ -11,6 +11,7 @@ pub mod frames;
 mod full;
 mod handshake;
 mod keeps;
+mod limit_pages;
 mod limits;
 mod management;
 mod messages;

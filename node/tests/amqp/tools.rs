@@ -174,7 +174,7 @@ async fn every_error_has_a_reason() {
         ("DELETE /api/users/guest", "", 401, "role admin"),
         ("PUT /api/permissions/%2F/ann", "{}", 401, "role admin"),
         ("PUT /api/parameters/shovel/%2F/move", "{}", 400, "shovels"),
-        ("PUT /api/vhost-limits/%2F/max-queues", "{}", 400, "no limits"),
+        ("PUT /api/vhost-limits/%2F/max-queues", "{}", 400, "`value`"),
         ("PUT /api/feature-flags/khepri_db/enable", "{}", 400, "khepri_db"),
     ] {
         let (found, _, error) = raw(&node, request, GUEST, body).await;

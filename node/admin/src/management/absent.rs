@@ -7,21 +7,19 @@ use serde_json::{Value, json};
 
 use super::ApiError;
 
-const USERS: &str = "there is no such page: users have no limits, and users and permissions are set one by one";
+const USERS: &str = "there is no such page: users and permissions are set one by one";
 pub const PARAMETERS: &str = "there are no parameters: Flotilla has no shovels, federation or other plugins";
-pub const LIMITS: &str = "a virtual host has no limits of its own: set limits.connections_max or limits.partitions_max";
 pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the same keys in an ordinary policy";
 
 /// Answers every path under `/api` that has no route.
 pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, ApiError> {
     let segments: Vec<&str> = uri.path().split('/').skip(2).collect();
     let (is_list, reason) = match segments.as_slice() {
-        ["users" | "user-limits" | "permissions" | "topic-permissions", ..] => {
+        ["users" | "permissions" | "topic-permissions", ..] => {
             // Clients take a 404 to DELETE for success, and would believe that a user is locked out.
             let status = if method.is_safe() { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
             return Err(ApiError::new(status, USERS));
         }
-        ["vhost-limits", rest @ ..] => (rest.len() <= 1, LIMITS),
         ["operator-policies", rest @ ..] => (rest.len() <= 1, OPERATOR_POLICIES),
         ["parameters", rest @ ..] => (rest.len() <= 2, PARAMETERS),
         ["federation-links" | "shovels", rest @ ..] => (rest.len() <= 1, PARAMETERS),

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::permissions::{Of, Which};
 use super::request::Scope;
-use super::{bindings, exchanges, policies, users, vhosts};
+use super::{bindings, exchanges, limits, policies, users, vhosts};
 
 /// Redis streams, JetStream streams and buckets, of which RabbitMQ would make its own streams.
 pub const OWN_STREAMS: &str = "flotilla_streams";
@@ -66,7 +66,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
         "product_name": "Flotilla", "product_version": env!("CARGO_PKG_VERSION"),
         "rabbit_version": RABBITMQ_VERSION, "rabbitmq_version": RABBITMQ_VERSION,
         "users": users, "permissions": grants(Of::Names), "topic_permissions": grants(Of::Topics),
-        "parameters": [], "global_parameters": [],
+        "parameters": parameters(&rooms, &scope), "global_parameters": [],
         "vhosts": vhosts.map(|(name, vhost)| vhosts::definition(name, vhost)).collect::<Value>(),
         "policies": policies::within(&rooms, &scope),
         "queues": queues,
@@ -80,6 +80,15 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
         }
     }
     Json(document)
+}
+
+fn parameters(rooms: &Rooms, scope: &Scope) -> Vec<Value> {
+    let mut rows = limits::within(rooms, scope);
+    for row in &mut rows {
+        row["component"] = limits::COMPONENT.into();
+        row["name"] = "limits".into();
+    }
+    rows
 }
 
 fn stream_definition(stream: &StreamDeclaration) -> Value {

@@ -14,12 +14,13 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
+use model::controller::quotas::QuotaChange;
 use model::controller::security::{Grant, Security, SecurityChange};
 use model::controller::{self, TopologyCommand};
-use model::limits::USERS_MAX;
+use model::limits::{QUOTAS_MAX, USERS_MAX};
 use node_core::access::{Caller, RequiredAccess, check_expressions};
-use node_core::cluster::NotSecured;
-use node_core::queues::TopologyFailure;
+use node_core::cluster::{NotSecured, NotSet};
+use node_core::queues::{Draft, TopologyFailure};
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use tokio::sync::{Mutex, watch};
@@ -64,11 +65,15 @@ struct Step {
 /// A row that changes security.
 type Secure = (Label, SecurityChange);
 
+/// A row with the limits of a user or a virtual host.
+type Limits = (Label, QuotaChange);
+
 /// The rows that have to be proposed, and a report of all others.
 struct Plan {
     steps: Vec<Step>,
     users: Vec<Secure>,
     grants: Vec<Secure>,
+    limits: Vec<Limits>,
     report: Report,
 }
 
@@ -83,13 +88,17 @@ pub async fn post(
     let mut running = imports.running.lock().await;
     running.join_next().await;
 
-    let Plan { steps, users, grants, mut report } = plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
+    let Plan { steps, users, grants, limits, mut report } =
+        plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
         for Step { label, command } in steps {
             // The document's own grants may give the caller what it lacks now.
             report.count(label, if grants.is_empty() { rooms.queues.try_drafted(&caller, &command) } else { Ok(()) });
         }
         users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
+        for (label, outcome) in limit(&rooms, &caller, limits, true).await.map_err(ApiError::unavailable)? {
+            report.count(label, outcome);
+        }
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
     }
 
@@ -97,7 +106,7 @@ pub async fn post(
         report.count(label, outcome);
     }
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
-    running.spawn(run(rooms, caller, steps, grants, imports.report.clone()));
+    running.spawn(run(rooms, caller, steps, grants, limits, imports.report.clone()));
     running.join_next().await;
     Ok(imports.report.borrow().clone().into_response())
 }
@@ -112,6 +121,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     let mut steps = Vec::new();
     let mut users = Vec::new();
     let mut grants = Vec::new();
+    let mut limits = Vec::new();
     let until = Instant::now() + PATTERNS_TIME;
     for Row { label, wanted } in rows {
         // Policies are the first rows but for the virtual hosts.
@@ -134,6 +144,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
             },
             Ok(Wanted::User(wanted)) => users.push((label, wanted)),
             Ok(Wanted::Grant(grant)) => grants.push((label, grant)),
+            Ok(Wanted::Limits(change)) => limits.push((label, change)),
             Err(error) => report.leave_out(label, error),
         }
         coop::consume_budget().await;
@@ -152,7 +163,22 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     let mut security = Security::clone(rooms.image().security());
     let users = plan_users(&mut security, users, &mut report).await;
     let grants = plan_grants(&mut security, grants, &mut report).await;
-    Ok(Plan { steps, users, grants, report })
+    let limits = plan_limits(&draft, limits, &mut report);
+    Ok(Plan { steps, users, grants, limits, report })
+}
+
+fn plan_limits(draft: &Draft, rows: Vec<Limits>, report: &mut Report) -> Vec<Limits> {
+    let mut changes = Vec::new();
+    for (label, change) in rows {
+        if change.entity().vhost.as_ref().is_some_and(|vhost| !draft.has_vhost(vhost)) {
+            report.leave_out(label, "there is no such virtual host");
+        } else if changes.len() >= QUOTAS_MAX {
+            report.leave_out(label, format!("a cluster may have {QUOTAS_MAX} entries of quotas"));
+        } else {
+            changes.push((label, change));
+        }
+    }
+    changes
 }
 
 /// Tries each user on a copy of the cluster's security.
@@ -202,7 +228,33 @@ async fn secure(
     Ok(labels.into_iter().zip(results).collect())
 }
 
-async fn run(rooms: Rooms, caller: Caller, steps: Vec<Step>, grants: Vec<Secure>, report: watch::Sender<Report>) {
+/// Gives each row its outcome; fails if the controller does not answer.
+async fn limit(
+    rooms: &Rooms,
+    caller: &Caller,
+    rows: Vec<Limits>,
+    dry_run: bool,
+) -> Result<Vec<(Label, Result<(), String>)>, String> {
+    let (labels, changes): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let results: Vec<_> = match rooms.cluster.change_quotas(caller, changes, dry_run).await {
+        Ok(results) => results.into_iter().map(|result| result.map_err(|refused| refused.message)).collect(),
+        Err(silent @ NotSet::Controller(_)) => return Err(silent.to_string()),
+        Err(all) => vec![Err(all.to_string()); labels.len()],
+    };
+    Ok(labels.into_iter().zip(results).collect())
+}
+
+async fn run(
+    rooms: Rooms,
+    caller: Caller,
+    steps: Vec<Step>,
+    grants: Vec<Secure>,
+    limits: Vec<Limits>,
+    report: watch::Sender<Report>,
+) {
     // A grant needs its virtual host, and the caller may need the grant for what follows.
     let (vhosts, rest) = steps.split_at(steps.partition_point(|step| step.label.kind == Kind::Vhost));
     let all = async {
@@ -210,7 +262,12 @@ async fn run(rooms: Rooms, caller: Caller, steps: Vec<Step>, grants: Vec<Secure>
         for (label, outcome) in secure(&rooms, &caller, grants).await.map_err(|error| error.to_string())? {
             report.send_modify(|report| report.count(label, outcome));
         }
-        propose(&rooms, &caller, rest, &report).await
+        propose(&rooms, &caller, rest, &report).await?;
+        // Limits come last: a virtual host may hold more queues than its limit, which was lowered later.
+        for (label, outcome) in limit(&rooms, &caller, limits, false).await? {
+            report.send_modify(|report| report.count(label, outcome));
+        }
+        Ok::<(), String>(())
     };
     let state = match all.await {
         Ok(()) => Stage::Done,

@@ -7,7 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
 use node_core::access;
-use node_core::cluster::NotSecured;
+use node_core::cluster::{NotSecured, NotSet};
 use node_core::queues::TopologyFailure;
 use serde_json::json;
 
@@ -96,6 +96,16 @@ impl From<NotSecured> for ApiError {
             NotSecured::Access(refusal) => refusal.into(),
             NotSecured::Refused(refused) => refused.into(),
             other => Self::unavailable(other.to_string()),
+        }
+    }
+}
+
+impl From<NotSet> for ApiError {
+    fn from(why: NotSet) -> Self {
+        match why {
+            NotSet::Refused(refused) => refused.into(),
+            NotSet::Forbidden(forbidden) => forbidden.into(),
+            NotSet::Controller(_) => Self::unavailable(why.to_string()),
         }
     }
 }

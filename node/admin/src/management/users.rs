@@ -7,15 +7,17 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use model::controller::quotas::QuotaEntity;
 use model::controller::security::{Algorithm, Password, Presence, SecurityChange, User, UserChange};
 use model::controller::{self, TopologyError};
 use node_core::access::{Caller, passwords};
+use node_core::cluster::NotSet;
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
-use super::ApiError;
 use super::fields::{Fields, invalid};
 use super::request::declared;
+use super::{ApiError, limits};
 
 const SHA256: &str = "rabbit_password_hashing_sha256";
 const SHA512: &str = "rabbit_password_hashing_sha512";
@@ -23,11 +25,11 @@ const SHA512: &str = "rabbit_password_hashing_sha512";
 const HIDDEN: &str = "(hidden)";
 
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(rooms.image().security().users.iter().map(|(name, user)| view(name, user)).collect())
+    Json(rooms.image().security().users.iter().map(|(name, user)| view(&rooms, name, user)).collect())
 }
 
 pub fn definitions(rooms: &Rooms) -> Value {
-    rooms.image().security().users.iter().map(|(name, user)| definition(name, user)).collect()
+    rooms.image().security().users.iter().map(|(name, user)| definition(rooms, name, user)).collect()
 }
 
 pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
@@ -39,23 +41,30 @@ pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
             .users
             .iter()
             .filter(|(name, _)| !granted.contains(name))
-            .map(|(name, user)| view(name, user))
+            .map(|(name, user)| view(&rooms, name, user))
             .collect(),
     )
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    rooms.image().security().users.get(&name).map(|user| Json(view(&name, user))).ok_or_else(ApiError::not_found)
+    rooms
+        .image()
+        .security()
+        .users
+        .get(&name)
+        .map(|user| Json(view(&rooms, &name, user)))
+        .ok_or_else(ApiError::not_found)
 }
 
-fn view(name: &str, user: &User) -> Value {
-    let mut view = definition(name, user);
+fn view(rooms: &Rooms, name: &str, user: &User) -> Value {
+    let mut view = definition(rooms, name, user);
     view["password_hash"] = if user.password == Password::default() { "" } else { HIDDEN }.into();
     view
 }
 
-fn definition(name: &str, user: &User) -> Value {
-    json!({ "name": name, "tags": user.tags, "hashing_algorithm": SHA256, "limits": {} })
+fn definition(rooms: &Rooms, name: &str, user: &User) -> Value {
+    let limits = limits::of(rooms.image().quotas(), &QuotaEntity::of_user(name));
+    json!({ "name": name, "tags": user.tags, "hashing_algorithm": SHA256, "limits": limits })
 }
 
 pub async fn set(
@@ -65,8 +74,18 @@ pub async fn set(
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let existed = rooms.access.principal(&name).is_some();
-    let change = Wanted::read(name, &mut Fields::of_body(&body)?)?.change().await?;
+    let mut fields = Fields::of_body(&body)?;
+    let table = fields.take("limits");
+    let limits = if limits::are_none(&table) { None } else { Some(limits::read(QuotaEntity::of_user(&name), table)?) };
+    let change = Wanted::read(name, &mut fields)?.change().await?;
     rooms.cluster.secure_one(&caller, change).await?;
+    if let Some(limits) = limits {
+        match rooms.cluster.change_quota(&caller, limits).await {
+            // Below storage level 5 the request still makes its user.
+            Err(NotSet::Refused(why)) => tracing::warn!(%why, "the limits of a user are left out"),
+            other => other?,
+        }
+    }
     Ok(declared(existed))
 }
 
@@ -98,9 +117,6 @@ impl Wanted {
                 return Err(invalid(format!("a hash of {other:.80} is not taken: give a password")));
             }
         };
-        if fields.take("limits").as_object().is_some_and(|limits| !limits.is_empty()) {
-            tracing::warn!(user = name, "a user has no limits of its own, so they are left out");
-        }
         Ok(Self { name, tags: tags(fields.take("tags"))?, password: secret(fields, "password")?, hash })
     }
 

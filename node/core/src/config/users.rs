@@ -27,6 +27,10 @@ impl Users {
         self.0.is_empty()
     }
 
+    pub fn has(&self, name: &str) -> bool {
+        if self.is_empty() { name == GUEST } else { self.0.iter().any(|user| user.name == name) }
+    }
+
     /// The names and passwords that are configured.
     pub fn named(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|user| (user.name.as_str(), user.password.text()))

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use model::controller::TopologyError;
+use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::Grant;
 use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE, SubjectStream};
 use model::limits::NAME_BYTES_MAX;
@@ -20,7 +21,7 @@ use crate::management::definitions::{OWN_BINDINGS, OWN_EXCHANGES, OWN_STREAMS, i
 use crate::management::fields::{Fields, QUEUE_TYPE, invalid};
 use crate::management::permissions::{self, Of};
 use crate::management::request::read_within;
-use crate::management::{ApiError, absent, users};
+use crate::management::{ApiError, absent, limits, users};
 
 /// The most rows and keys of a document. A cluster holds fewer.
 const ROWS_MAX: usize = 200_000;
@@ -69,6 +70,7 @@ pub enum Wanted {
     Declaration(Declaration),
     User(users::Wanted),
     Grant(Grant),
+    Limits(QuotaChange),
 }
 
 #[derive(Default)]
@@ -128,6 +130,7 @@ impl Document {
         for (index, row) in
             rows.into_iter().enumerate().filter(|(_, row)| key == OWN_EXCHANGES || !is_implied(kind, row))
         {
+            let kind = if kind == Kind::Parameter && holds_limits(&row) { Kind::Limit } else { kind };
             let name = name_of(&row).unwrap_or_else(|| format!("{key}[{index}]"));
             let mut label = Label { kind, name, vhost: String::new() };
             let wanted = Fields::of(&label.name, row).and_then(|mut fields| {
@@ -135,7 +138,8 @@ impl Document {
                     label.vhost = self.place(fields.text("vhost")?);
                 }
                 let wanted = match kind {
-                    Kind::User => Wanted::User(user(&mut fields)?),
+                    Kind::User => Wanted::User(self.user(&mut fields)?),
+                    Kind::Limit => Wanted::Limits(vhost_limits(&label.vhost, &mut fields)?),
                     Kind::Permission => {
                         let of = if key == "permissions" { Of::Names } else { Of::Topics };
                         Wanted::Grant(permissions::read(
@@ -163,6 +167,22 @@ impl Document {
         }
     }
 
+    fn add_limits(&mut self, name: &str, entity: QuotaEntity, table: Value) {
+        if !limits::are_none(&table) {
+            let label = Label { kind: Kind::Limit, name: name.to_owned(), vhost: String::new() };
+            self.rows.push(Row { label, wanted: limits::read(entity, table).map(Wanted::Limits) });
+        }
+    }
+
+    fn user(&mut self, fields: &mut Fields) -> Result<users::Wanted, TopologyError> {
+        let name = fields.required("name")?;
+        if name == "guest" {
+            return Err(invalid("guest is never taken over: its password is known to everybody"));
+        }
+        self.add_limits(&name, QuotaEntity::of_user(&name), fields.take("limits"));
+        users::Wanted::read(name, fields)
+    }
+
     fn declaration(&mut self, kind: Kind, vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyError> {
         match kind {
             Kind::Vhost => self.vhost(self.place(Some(fields.required("name")?)), fields),
@@ -179,7 +199,6 @@ impl Document {
             }
             Kind::Binding => fields.binding(vhost).map(Declaration::Binding),
             _ => Err(invalid(match fields.text("component")?.or(fields.text("name")?).as_deref() {
-                Some("vhost-limits") => absent::LIMITS,
                 Some("operator_policy") => absent::OPERATOR_POLICIES,
                 Some("cluster_name" | "cluster_tags") => "a cluster has an id, and no name or tags",
                 _ => absent::PARAMETERS,
@@ -188,16 +207,12 @@ impl Document {
     }
 
     fn vhost(&mut self, name: String, fields: &mut Fields) -> Result<Declaration, TopologyError> {
-        let mut leave_out = |key: &str, reason: &str| {
-            self.report.leave_out(Label { kind: Kind::Key, name: key.to_owned(), vhost: name.clone() }, reason);
-        };
         fields.flatten("metadata")?;
-        if !fields.list("limits")?.is_empty() {
-            leave_out("limits", absent::LIMITS);
-        }
+        self.add_limits(&name, QuotaEntity::of_vhost(&name), fields.take("limits"));
         for flag in ["tracing", "protected_from_deletion"] {
             if fields.flag(flag, false)? {
-                leave_out(flag, "a virtual host has no such switch");
+                let label = Label { kind: Kind::Key, name: flag.to_owned(), vhost: name.clone() };
+                self.report.leave_out(label, "a virtual host has no such switch");
             }
         }
         Ok(Declaration::Vhost { name, metadata: fields.vhost_metadata()?.filter(|_| !self.is_moved) })
@@ -250,20 +265,24 @@ fn subjects_exchange(vhost: String, fields: &mut Fields) -> Result<Declaration, 
     Ok(Declaration::SubjectsExchange(vhost))
 }
 
+fn holds_limits(parameter: &Value) -> bool {
+    parameter["component"] == limits::COMPONENT
+}
+
+fn vhost_limits(vhost: &str, parameter: &mut Fields) -> Result<QuotaChange, TopologyError> {
+    parameter.take("component");
+    parameter.take("name");
+    limits::read(QuotaEntity::of_vhost(vhost), parameter.take("value"))
+}
+
 /// Whether a row is of something that the server makes by itself.
 fn is_implied(kind: Kind, row: &Value) -> bool {
     match kind {
         Kind::Exchange => row["name"].as_str().is_some_and(is_predeclared),
         Kind::Binding => row["source"] == "",
+        Kind::Parameter => holds_limits(row) && limits::are_none(&row["value"]),
         Kind::GlobalParameter => PROVENANCE.iter().any(|name| row["name"] == *name),
         _ => false,
-    }
-}
-
-fn user(fields: &mut Fields) -> Result<users::Wanted, TopologyError> {
-    match fields.required("name")? {
-        name if name == "guest" => Err(invalid("guest is never taken over: its password is known to everybody")),
-        name => users::Wanted::read(name, fields),
     }
 }
 

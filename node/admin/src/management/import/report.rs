@@ -27,6 +27,8 @@ pub enum Kind {
     Binding,
     User,
     Permission,
+    /// The limits of one user or virtual host.
+    Limit,
     Parameter,
     GlobalParameter,
     /// A key of the document, or a field of its rows, that is not known.
@@ -44,6 +46,7 @@ impl Display for Kind {
             Self::Binding => "binding",
             Self::User => "user",
             Self::Permission => "permission",
+            Self::Limit => "limit",
             Self::Parameter => "parameter",
             Self::GlobalParameter => "global parameter",
             Self::Key => "key",

@@ -50,6 +50,10 @@ pub struct Draft {
 }
 
 impl Draft {
+    pub fn has_vhost(&self, name: &str) -> bool {
+        self.image.topology.vhost(name).is_some()
+    }
+
     /// Gives the command that makes `wanted`, or `None` if it is there already.
     ///
     /// # Errors
