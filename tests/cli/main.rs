@@ -12,6 +12,7 @@ mod group;
 mod kinds;
 mod node;
 mod queue;
+mod quota;
 mod records;
 mod shell;
 mod topic;

@@ -27,6 +27,7 @@ mod operations;
 mod problem;
 mod queue_cursor;
 mod queues;
+mod quotas;
 mod records;
 mod restores;
 mod routes;
@@ -54,6 +55,7 @@ pub use {
     acls::AclEntry,
     grants::GrantEntry,
     problem::Problem,
+    quotas::{EntityNames, QuotaEntry},
     security::{Changed, SecurityReport},
     users::{UserChanged, UserReport},
 };

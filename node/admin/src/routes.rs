@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections};
+use super::{archive, connections, quotas};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -104,6 +104,7 @@ fn viewing() -> Group {
         .routes(routes!(describe::rafts))
         .routes(routes!(describe::topics))
         .routes(routes!(describe::strings))
+        .routes(routes!(quotas::list))
         .routes(routes!(configs::list))
         .routes(routes!(configs::changes))
         .routes(routes!(configs::features))
@@ -151,6 +152,8 @@ fn sending_messages() -> Group {
 fn operating() -> Group {
     Group::new()
         .routes(routes!(archive::now))
+        .routes(routes!(quotas::set))
+        .routes(routes!(quotas::remove))
         .routes(routes!(configs::change))
         .routes(routes!(configs::change_features))
         .routes(routes!(groups::delete_group))

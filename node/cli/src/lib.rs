@@ -24,6 +24,7 @@ pub mod operation;
 pub mod partition;
 mod policy;
 pub mod queue;
+mod quota;
 pub mod raft;
 pub mod rebalance;
 mod restore;
@@ -84,7 +85,7 @@ enum Command {
     Vhost(Noun<vhost::Verb>),
     /// Queue policies: ls, set, delete
     Policy(policy::Options),
-    /// Client connections: ls, close
+    /// Client connections: ls, top, close
     Connection(Noun<connection::Verb>),
     /// Consumers of all protocols: ls
     Consumer(consumer::Options),
@@ -112,6 +113,8 @@ enum Command {
     User(Noun<user::Verb>),
     /// Who may do what: ls, allow, deny, rm, check, missing, mode
     Acl(Noun<acl::Verb>),
+    /// Rates and limits of clients: ls, set, rm
+    Quota(Noun<quota::Verb>),
     /// Encryption for clients: status, init, ca, rotate, require
     Tls(Noun<security::TlsVerb>),
     /// Whether clients must log in: status, require
@@ -266,6 +269,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Operation(noun) => noun.run(operation::run),
         Command::Raft(noun) => noun.run(raft::run),
         Command::Acl(noun) => noun.run(acl::run),
+        Command::Quota(noun) => noun.run(quota::run),
         Command::User(noun) => noun.run(user::run),
         Command::Tls(noun) => noun.run(security::tls),
         Command::Login(noun) => noun.run(security::login),

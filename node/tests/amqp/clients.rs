@@ -47,6 +47,12 @@ async fn close(node: &Node, route: &str, row: &Value) -> u16 {
     raw(node, &format!("DELETE {route}/{name}"), GUEST, "").await.0
 }
 
+async fn text_of(node: &Node, page: &str) -> String {
+    let mut text = String::new();
+    send(node, &format!("GET {page}"), "", b"").await.read_to_string(&mut text).await.expect("text");
+    text
+}
+
 async fn assert_amqp_is_closed(node: &Node, row: &Value, mut client: Frames) {
     assert_eq!(close(node, "/v1/connections", row).await, 200);
     let Method::Connection(connection::Method::Close(why)) = client.method(0).await else { panic!("no close") };
@@ -89,6 +95,37 @@ async fn the_connections_of_every_door_are_listed_and_closed_through_another_nod
         assert_eq!(close(here, "/v1/connections", &row).await, 404);
     }
     assert_amqp_is_closed(here, &of_amqp, amqp).await;
+
+    // The user's metrics outlive its connections.
+    let received: usize = greetings.iter().map(|(.., greeting)| greeting.len()).sum();
+    let metrics = text_of(there, "/metrics").await;
+    assert!(metrics.contains(&format!("user_received_bytes_total{{user=\"ANONYMOUS\"}} {received}\n")), "{metrics}");
+    assert!(!metrics.contains("\"till\""), "a client's name is no label: {metrics}");
+}
+
+#[tokio::test]
+async fn a_throttled_client_shows_in_the_list_the_console_and_the_metrics() {
+    let node = start_with_doors(Formats::OURS).await;
+    let quota = r#"{"entity": {"client-id": "bulk"}, "quotas": {"producer_byte_rate": 1}}"#;
+    assert_eq!(raw(&node, "PUT /v1/quotas", "Content-Type: application/json\r\n", quota).await.0, 200);
+
+    let address = node.running.redis_address().unwrap();
+    let _quiet = greet(address, b"CLIENT SETNAME quiet\r\n").await;
+    let publishes = format!("PUBLISH news {}\r\n", "x".repeat(2_000)).repeat(3);
+    let _bulk = greet(address, format!("CLIENT SETNAME bulk\r\n{publishes}").as_bytes()).await;
+    listed(&node, |row| row["client"]["connection_name"] == "quiet").await;
+    let row = listed(&node, |row| row["traffic"]["throttled_ms"].as_u64() > Some(0)).await;
+    assert_eq!(row["client"]["connection_name"], "bulk");
+
+    let page = text_of(&node, "/console/connections").await;
+    let busiest = page.split_once("Busiest connection").and_then(|(_, rest)| rest.split_once("</table>")).unwrap().0;
+    assert!(busiest.contains(">bulk<") && page.contains("producer_byte_rate"), "{page}");
+    until("throttled seconds", || async {
+        let metrics = text_of(&node, "/metrics").await;
+        let rest = metrics.split_once("user_throttled_seconds_total{user=\"ANONYMOUS\"} ")?.1;
+        rest.lines().next()?.parse::<f64>().ok().filter(|seconds| *seconds > 0.0)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -111,8 +148,7 @@ async fn a_node_tells_the_address_of_each_door_that_is_open() {
     let described = get(&node, "/v1/nodes").await;
     assert_eq!(described[0]["amqp"], Value::Null);
 
-    let mut page = String::new();
-    send(&node, "GET /console/connect", "", b"").await.read_to_string(&mut page).await.expect("text");
+    let page = text_of(&node, "/console/connect").await;
     for (door, address) in [("redis", node.running.redis_address()), ("nats", node.running.nats_address())] {
         let address = address.expect("an open door");
         assert_eq!(described[0][door], address.to_string());

@@ -3,14 +3,21 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use node_core::cluster::{ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport};
+use model::controller::quotas::{Quotas, quota_value};
+use node_core::cluster::{
+    ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport, UserTraffic,
+};
+use node_core::config::units::show_quota;
 
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
-use crate::text::{ABSENT, bytes, count, known, node_url, optional, time, url};
-use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, numbers, queue_link};
+use crate::text::{ABSENT, at_least, bytes, count, duration, known, node_url, optional, time, url};
+use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, numbers, queue_link, table};
+
+/// The users that stand above the list.
+const BUSIEST: usize = 5;
 
 pub async fn list(request: &Request) -> Result<Page> {
     let node = request.number::<u32>("node")?;
@@ -20,8 +27,10 @@ pub async fn list(request: &Request) -> Result<Page> {
     let matches = request.filter();
     let clients = all.rows.iter().filter(|it| is_wanted(&it.connection) || matches(&it.protocol));
     let clients = clients.filter(|it| node.is_none_or(|node| node == it.connection.node.0));
+    let users = busiest_users(&UserTraffic::of(clients.clone()));
 
-    let heads = ["Client", "Protocol", "State", "User", "Virtual host", "Node", "#In/s", "#Out/s", "Since"];
+    let heads =
+        ["Client", "Protocol", "State", "User", "Virtual host", "Node", "#In/s", "#Out/s", "#Throttled", "Since"];
     let mut listing = Listing::new(request, "page", heads);
     let clients = listing.page(clients, |it| {
         [
@@ -33,6 +42,7 @@ pub async fn list(request: &Request) -> Result<Page> {
             Key::number(it.connection.node.0),
             Key::known(it.traffic.map(|traffic| traffic.rate_in)),
             Key::known(it.traffic.map(|traffic| traffic.rate_out)),
+            Key::known(it.traffic.map(|traffic| traffic.throttled_ms)),
             Key::number(it.connection.connected_ms),
         ]
     });
@@ -47,7 +57,7 @@ pub async fn list(request: &Request) -> Result<Page> {
                 td { (or_absent(&connection.user)) }
                 td { (or_absent(&connection.vhost)) }
                 td.time { a href=(node_url("node", connection.node)) { "node " (connection.node) } }
-                (numbers(&[size(it, |traffic| traffic.rate_in), size(it, |traffic| traffic.rate_out)]))
+                (numbers(&[size(it, |traffic| traffic.rate_in), size(it, |traffic| traffic.rate_out), throttled(it)]))
                 td.time { (time(connection.connected_ms)) }
             }
         }
@@ -56,9 +66,45 @@ pub async fn list(request: &Request) -> Result<Page> {
     let body = html! {
         (incomplete(all.lacks.as_deref()))
         (narrowed(request, "node", "Only the connections to node"))
+        (users)
         div.card { (listing.table("No connections found.", rows)) }
+        @if let Some(quotas) = cluster.quotas(&request.caller).ok().filter(|quotas| !quotas.is_empty()) {
+            (card("Quotas", quota_table(request, &quotas)))
+        }
     };
     Ok(Page::live("connections", "Connections", html! { (filter(request)) (button("channels", "Channels")) }, body))
+}
+
+fn busiest_users(users: &[UserTraffic<'_>]) -> Markup {
+    let rows = html! {
+        @for sum in users.iter().take(BUSIEST) {
+            @let rate = |rate: u64| if sum.partial { at_least(bytes(rate)) } else { bytes(rate) };
+            tr {
+                td.name { (or_absent(sum.user)) }
+                (numbers(&[count(sum.connections), rate(sum.traffic.rate_in), rate(sum.traffic.rate_out)]))
+                (numbers(&[duration(sum.traffic.throttled_ms)]))
+                td { (link(&sum.busiest.connection)) }
+            }
+        }
+    };
+    let heads = ["User", "#Connections", "#In/s", "#Out/s", "#Throttled", "Busiest connection"];
+    html! { @if !users.is_empty() { (card("Busiest users", table(&heads, "", rows))) } }
+}
+
+fn quota_table(request: &Request, quotas: &Quotas) -> Markup {
+    let mut all = Vec::new();
+    for (entity, values) in quotas.iter() {
+        all.extend(values.iter().map(|(key, value)| (entity.to_string(), key.name(), *value)));
+    }
+
+    let mut listing = Listing::new(request, "quotas", ["For", "Key", "#Value"]);
+    let all = listing.page(all, |(entity, key, value)| [Key::text(entity), Key::text(key), Key::number(*value)]);
+    let rows = html! {
+        @for (entity, key, value) in all {
+            tr { td.name { (entity) } td { (key) } (numbers(&[show_quota(key, quota_value(value))])) }
+        }
+    };
+    listing.table("", rows)
 }
 
 pub async fn channels(request: &Request) -> Result<Page> {
@@ -95,6 +141,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         ("bytes out", size(&found, |traffic| traffic.bytes_out)),
         ("in per second", size(&found, |traffic| traffic.rate_in)),
         ("out per second", size(&found, |traffic| traffic.rate_out)),
+        ("throttled", throttled(&found)),
     ];
     let properties: Vec<_> = connection.client.clone().into_iter().collect();
     let body = html! {
@@ -207,6 +254,10 @@ fn or_absent(text: &str) -> String {
 
 fn size(client: &ClientReport, figure: fn(ClientTraffic) -> u64) -> String {
     known(client.traffic.map(figure).map(bytes))
+}
+
+fn throttled(client: &ClientReport) -> String {
+    known(client.traffic.map(|traffic| duration(traffic.throttled_ms)))
 }
 
 /// Tone and word. `blocked` holds the AMQP publishers during a disk alarm.

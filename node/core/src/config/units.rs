@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub use duration::{duration_in_words, parse_duration, rounded_duration, show_duration};
 pub use position::{PastEnd, SeekTo, Whence};
-pub use quantity::{Unit, kafka_setting};
+pub use quantity::{Unit, kafka_setting, show_quota};
 pub use time::{SECONDS, parse_time, since_1970};
 
 /// A value as found in a source, before its meaning is known.

@@ -17,7 +17,7 @@ impl Unit {
     pub fn of_kafka(key: &str) -> Option<Self> {
         match key.rsplit('.').next() {
             Some("ms") => Some(Self::Millis),
-            Some("bytes") => Some(Self::Bytes),
+            Some("bytes" | "producer_byte_rate" | "consumer_byte_rate") => Some(Self::Bytes),
             _ => None,
         }
     }
@@ -56,4 +56,10 @@ impl Unit {
 pub fn kafka_setting(key: &str, text: &str, note: impl FnMut(String)) -> Result<String, String> {
     let Some(unit) = Unit::of_kafka(key) else { return Ok(text.to_owned()) };
     Ok(unit.read(key, text, note)?.to_string())
+}
+
+/// The value of a quota, with a unit if it counts bytes.
+pub fn show_quota(key: &str, value: f64) -> String {
+    let number = value.to_string();
+    Unit::of_kafka(key).map(|unit| unit.show(&number)).unwrap_or(number)
 }

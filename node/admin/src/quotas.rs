@@ -1,0 +1,125 @@
+//! Lists, sets and removes quotas. The table judges entities, keys and values.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName, QuotaValues, quota_value};
+use node_core::access::Caller;
+use node_core::rooms::Rooms;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::problem::{InBody, Problem};
+
+/// Whom quotas limit: `user`, `client-id` or both; or `ip`; or `vhost`. As in Kafka, the name null is the default.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub struct EntityNames(BTreeMap<String, Option<String>>);
+
+impl EntityNames {
+    pub fn of(entity: &QuotaEntity) -> Self {
+        let vhost = entity.vhost.clone().map(QuotaName::Named);
+        let parts = [("user", &entity.user), ("client-id", &entity.client_id), ("ip", &entity.ip), ("vhost", &vhost)];
+        let names = parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
+            QuotaName::Named(name) => Some((kind.to_owned(), Some(name.clone()))),
+            QuotaName::Default => Some((kind.to_owned(), None)),
+        });
+        Self(names.collect())
+    }
+
+    /// # Errors
+    /// A part is of no known kind, or is a virtual host without a name.
+    pub fn entity(&self) -> Result<QuotaEntity, String> {
+        let mut entity = QuotaEntity::default();
+        for (kind, name) in &self.0 {
+            let part = Some(name.clone().map_or(QuotaName::Default, QuotaName::Named));
+            match kind.as_str() {
+                "user" => entity.user = part,
+                "client-id" => entity.client_id = part,
+                "ip" => entity.ip = part,
+                "vhost" => entity.vhost = Some(name.clone().ok_or("there is no default vhost: name one")?),
+                _ => return Err(format!("an entity has no '{kind:.80}': use user, client-id, ip or vhost")),
+            }
+        }
+        Ok(entity)
+    }
+}
+
+/// Quotas of one entity.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaEntry {
+    /// Whom the quotas limit.
+    pub entity: EntityNames,
+    /// The values by key, such as `producer_byte_rate` in bytes per second, or `max-connections`.
+    pub quotas: BTreeMap<String, f64>,
+}
+
+impl QuotaEntry {
+    fn of(entity: &QuotaEntity, values: &QuotaValues) -> Self {
+        let quotas = values.iter().map(|(key, value)| (key.name().to_owned(), quota_value(*value)));
+        Self { entity: EntityNames::of(entity), quotas: quotas.collect() }
+    }
+}
+
+/// The quotas to remove.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaRemoval {
+    /// Whom the quotas limit.
+    entity: EntityNames,
+    /// The keys. The default is all that the entity has.
+    #[serde(default)]
+    keys: Vec<String>,
+}
+
+/// The quotas
+#[utoipa::path(get, path = "/v1/quotas", tag = "cluster", operation_id = "list_quotas",
+    responses((status = 200, description = "The quotas, sorted by entity", body = Vec<QuotaEntry>),
+        (status = "default", description = "The caller may not describe the cluster's configs", body = Problem, content_type = "application/problem+json")))]
+pub async fn list(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Vec<QuotaEntry>>, Problem> {
+    let quotas = rooms.cluster.quotas(&caller)?;
+    Ok(Json(quotas.iter().map(|(entity, values)| QuotaEntry::of(entity, values)).collect()))
+}
+
+/// Sets quotas of an entity; keys that are left out stay as they are
+#[utoipa::path(put, path = "/v1/quotas", tag = "cluster", operation_id = "set_quotas", request_body = QuotaEntry,
+    responses((status = 200, description = "The quotas that are set", body = QuotaEntry),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn set(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(wanted): InBody<QuotaEntry>,
+) -> Result<Json<QuotaEntry>, Problem> {
+    let entity = wanted.entity.entity().map_err(Problem::unprocessable)?;
+    let change = QuotaChange::new(entity, wanted.quotas.iter().map(|(key, value)| (key.as_str(), Some(*value))))?;
+    rooms.cluster.change_quota(&caller, change).await?;
+    Ok(Json(wanted))
+}
+
+/// Removes quotas of an entity
+#[utoipa::path(delete, path = "/v1/quotas", tag = "cluster", operation_id = "remove_quotas",
+    request_body = QuotaRemoval,
+    responses((status = 200, description = "The quotas that were set, and are removed", body = QuotaEntry),
+        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+pub async fn remove(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InBody(QuotaRemoval { entity, keys }): InBody<QuotaRemoval>,
+) -> Result<Json<QuotaEntry>, Problem> {
+    let entity = entity.entity().map_err(Problem::unprocessable)?;
+    let change = if keys.is_empty() {
+        QuotaChange::removal(entity)?
+    } else {
+        QuotaChange::new(entity, keys.iter().map(|key| (key.as_str(), None)))?
+    };
+
+    let before = rooms.image().quotas().iter().find(|row| row.0 == change.entity()).map(|row| row.1.clone());
+    let mut removed = QuotaEntry::of(change.entity(), &before.unwrap_or_default());
+    removed.quotas.retain(|key, _| keys.is_empty() || keys.contains(key));
+    rooms.cluster.change_quota(&caller, change).await?;
+    Ok(Json(removed))
+}

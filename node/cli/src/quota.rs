@@ -1,0 +1,144 @@
+//! `flotilla quota ...`: the rates and limits of users, client ids, addresses and virtual hosts.
+
+use std::process::ExitCode;
+
+use anyhow::{anyhow, ensure};
+use clap::{Args, Subcommand};
+use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName};
+use node_admin::{EntityNames, QuotaEntry};
+use node_core::config::units::{kafka_setting, show_quota};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::http::put;
+use super::output::{Format, print, table, warn};
+use super::quantity::argument;
+use super::{Response, delete, get};
+
+const PATH: &str = "/v1/quotas";
+
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// List the quotas
+    #[command(after_help = "Examples:\n  flotilla quota ls")]
+    Ls,
+    /// Set quotas, which hold at once; other keys stay as they are
+    #[command(after_help = "Examples:
+  flotilla quota set --for-user import producer_byte_rate=2MiB
+  flotilla quota set --default-user max-connections=100
+  flotilla quota set --default-ip connection_creation_rate=50
+  flotilla quota set --vhost shop max-queues=500")]
+    Set {
+        #[command(flatten)]
+        entity: Entity,
+        /// producer_byte_rate, consumer_byte_rate, controller_mutation_rate or connection_creation_rate, each per
+        /// second; max-connections, max-channels or max-queues
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
+        quotas: Vec<(String, String)>,
+    },
+    /// Remove quotas
+    #[command(
+        after_help = "Examples:\n  flotilla quota rm --for-user import\n  flotilla quota rm --vhost shop max-queues"
+    )]
+    Rm {
+        #[command(flatten)]
+        entity: Entity,
+        /// Keys to remove [default: all]
+        #[arg(value_name = "KEY")]
+        keys: Vec<String>,
+    },
+}
+
+// `--user` is the login of every command.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub struct Entity {
+    /// For this user
+    #[arg(long, value_name = "NAME")]
+    for_user: Option<String>,
+    /// For each user that has no such quota of its own
+    #[arg(long, conflicts_with = "for_user")]
+    default_user: bool,
+    /// For this client id of Kafka, or name of another protocol's connection
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// For each client id that has no such quota of its own
+    #[arg(long, conflicts_with = "client_id")]
+    default_client_id: bool,
+    /// For this IP address
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// For each address that has no such quota of its own
+    #[arg(long, conflicts_with = "ip")]
+    default_ip: bool,
+    /// For this virtual host
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
+}
+
+impl From<Entity> for QuotaEntity {
+    fn from(flags: Entity) -> Self {
+        let part = |name: Option<String>, is_default: bool| {
+            if is_default { Some(QuotaName::Default) } else { name.map(QuotaName::Named) }
+        };
+        Self {
+            user: part(flags.for_user, flags.default_user),
+            client_id: part(flags.client_id, flags.default_client_id),
+            ip: part(flags.ip, flags.default_ip),
+            vhost: flags.vhost,
+        }
+    }
+}
+
+pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
+    match verb {
+        Verb::Ls => list(address, format).await?,
+        Verb::Set { entity, quotas } => set(address, format, entity.into(), quotas).await?,
+        Verb::Rm { entity, keys } => {
+            let entity = QuotaEntity::from(entity);
+            let body = json!({ "entity": EntityNames::of(&entity), "keys": keys });
+            let removed: QuotaEntry = read(&delete(address, PATH, &body).await?)?;
+            let keys = Vec::from_iter(removed.quotas.keys().map(String::as_str)).join(", ");
+            if keys.is_empty() {
+                warn(format!("there is no such quota for {entity} (see `flotilla quota ls`)"));
+            }
+            let said = if keys.is_empty() { String::new() } else { format!("removed {keys} for {entity}\n") };
+            print(format, &removed, |_| said)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn list(address: &str, format: Format) -> anyhow::Result<()> {
+    let entries: Vec<QuotaEntry> = read(&get(address, PATH).await?)?;
+    let mut rows = Vec::new();
+    for QuotaEntry { entity, quotas } in &entries {
+        let entity = entity.entity().map_err(anyhow::Error::msg)?;
+        rows.extend(quotas.iter().map(|(key, value)| [entity.to_string(), key.clone(), show_quota(key, *value)]));
+    }
+    print(format, &entries, |_| table(["ENTITY", "KEY", "VALUE"], &rows))
+}
+
+async fn set(address: &str, format: Format, entity: QuotaEntity, typed: Vec<(String, String)>) -> anyhow::Result<()> {
+    let mut values: Vec<(String, f64)> = Vec::new();
+    for (key, text) in typed {
+        let number = kafka_setting(&key, text.trim_end_matches("/s"), drop).map_err(anyhow::Error::msg)?;
+        let number = number.parse().map_err(|_| anyhow!("{key}: a number is expected, not \"{text}\""))?;
+        values.push((key, number));
+    }
+    // JSON would hide a key that is given twice, and NaN.
+    let asked = values.iter().map(|(key, value)| (key.as_str(), Some(*value)));
+    QuotaChange::new(entity.clone(), asked).map_err(|error| anyhow::Error::msg(error.message))?;
+
+    let shown = Vec::from_iter(values.iter().map(|(key, value)| format!("{key}={}", show_quota(key, *value))));
+    let wanted = QuotaEntry { entity: EntityNames::of(&entity), quotas: values.into_iter().collect() };
+    let set: QuotaEntry = read(&put(address, PATH, &json!(wanted)).await?)?;
+    print(format, &set, |_| format!("set {} for {entity}\n", shown.join(", ")))
+}
+
+/// A node of an older build would list all its routes.
+fn read<T: DeserializeOwned>(response: &Response) -> anyhow::Result<T> {
+    let is_older = response.status == 404 && response.body.contains("no such page");
+    ensure!(!is_older, "this node's version has no quotas: upgrade it");
+    response.json()
+}
