@@ -24,7 +24,8 @@ pub fn request(bytes: &[u8]) {
         let frame = frame::next_request(&mut buf, frame::MAX_FRAME_BYTES).unwrap().expect("a whole frame");
         let again = frame::parse_request(frame).expect("our own header");
         let again = AnyRequest::decode(again.api, again.version, again.body).expect("our own body");
-        assert_eq!(again, body);
+        // Compared as bytes, since a quota that is not a number differs from itself.
+        assert_eq!(again.encode(request.version, 1, None).expect("our own request"), written);
     }
 }
 
@@ -38,7 +39,6 @@ pub fn response(bytes: &[u8]) {
     if let Ok((id, body)) = AnyResponse::decode(api, version, Bytes::copy_from_slice(frame)) {
         let written = body.encode(version, id).expect("a decoded response encodes");
         let (id, again) = AnyResponse::decode(api, version, written.slice(4..)).expect("our own bytes");
-        // Compared as bytes, since a quota that is not a number differs from itself.
         assert_eq!(again.encode(version, id).expect("our own response"), written);
     }
 }

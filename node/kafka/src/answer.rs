@@ -1,6 +1,7 @@
 //! The outcome of a request: a response, or an error that closes the connection.
 use futures::future::BoxFuture;
 use node_core::access::AccessError;
+use node_core::cluster::LimitReached;
 
 use super::response::Response;
 
@@ -24,6 +25,10 @@ pub enum Error {
     /// The client may not be served.
     #[error(transparent)]
     Access(#[from] AccessError),
+    #[error(transparent)]
+    Limit(#[from] LimitReached),
+    #[error("a produce has waited too long for its quota")]
+    Throttled,
 }
 
 impl Error {
@@ -32,7 +37,7 @@ impl Error {
         match self {
             Self::Wire(_) | Self::Refused(_) => true,
             Self::Access(refusal) => *refusal != AccessError::Unsure,
-            Self::Io(_) | Self::Slow { .. } | Self::Idle => false,
+            Self::Io(_) | Self::Slow { .. } | Self::Idle | Self::Limit(_) | Self::Throttled => false,
         }
     }
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
+use node_core::access::Rate;
 use node_core::cluster::RegisteredConnection;
-use node_core::listening::{ConnectionBudget, RequestPermit};
+use node_core::listening::RequestPermit;
 use node_core::metrics::ApiLabel;
 use node_core::seams::{Stop, Stream};
 use node_core::shares::SessionEnd;
@@ -22,7 +23,7 @@ use super::answer::{Answer, Error};
 use super::login::{self, Login};
 use super::response::Response;
 use super::table::Request;
-use super::{Client, LISTENER, Shared};
+use super::{Client, LISTENER, Shared, throttle};
 
 /// The most requests in flight; the budget bounds their bytes. A client that sends record by record needs many, so that
 /// one fsync covers them all.
@@ -151,7 +152,7 @@ async fn converse(
     let (jobs, queue) = mpsc::channel(READ_AHEAD);
     let reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
     let login = Login::new(shared.clone(), client.clone(), registered, caller);
-    let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), login));
+    let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), client.clone(), login));
     let mut write = Box::pin(write_responses(writer, queue, shared.clone(), client.clone()));
     let revoked = access.revoked(|| client.served.lock().as_ref().map_or(Ok(()), |caller| access.admits(caller)));
     // A refusal closes without a reset, so that the client sees it as one.
@@ -189,6 +190,7 @@ async fn read_requests(
     mut reader: BufReader<ReadHalf<Stream>>,
     jobs: mpsc::Sender<Job>,
     shared: Arc<Shared>,
+    client: Arc<Client>,
     mut login: Login,
 ) -> Result<(), Error> {
     let allowance = shared.budget.connection();
@@ -203,12 +205,27 @@ async fn read_requests(
                 let read = timeout_at(deadline, read_login_frame(&mut reader, &login)).await;
                 read.map_err(|_| Error::Slow { bytes: 0 })??.map(|frame| (frame, None))
             }
-            None => read_frame(&mut reader, &shared, &allowance).await?.map(|(frame, held)| (frame, Some(held))),
+            None => {
+                let Some(head) = read_head(&mut reader).await? else { return Ok(()) };
+                let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
+                let key = &head[LENGTH_BYTES..];
+                if key == (ApiKey::Produce as i16).to_be_bytes() {
+                    login.begin_visit()?;
+                    throttle::before_produce(&client.throttle, [key, reader.buffer()]).await?;
+                }
+                let held = allowance.frame(bytes).await;
+                Some((read_frame(&mut reader, key, bytes).await?, Some(held)))
+            }
         };
         let Some((frame, held)) = read else { return Ok(()) };
 
         let read_at = Instant::now();
+        let bytes = LENGTH_BYTES + frame.len();
         let request = login.take(frame).await?;
+        // Not sooner, since the first request names the client id, and with it the meter.
+        if request.api() == ApiKey::Produce {
+            client.throttle.spend(Rate::Produce, bytes);
+        }
         let job = Job { api: request.api(), read_at, stage: Stage::Waiting(Some(request)), _held: held };
         if jobs.send(job).await.is_err() {
             return Ok(());
@@ -231,17 +248,10 @@ async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Logi
     Ok(Some(frame.into()))
 }
 
-/// The next frame without its length, and its share of the budget; `None` at the end of the stream.
-async fn read_frame(
-    reader: &mut BufReader<ReadHalf<Stream>>,
-    shared: &Shared,
-    allowance: &ConnectionBudget,
-) -> Result<Option<(Bytes, RequestPermit)>, Error> {
-    let Some(head) = read_head(reader).await? else { return Ok(None) };
-    let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
-    let held = allowance.frame(bytes).await;
+/// A frame of `bytes` without its length. Its API `key` is already read.
+async fn read_frame(reader: &mut BufReader<ReadHalf<Stream>>, key: &[u8], bytes: usize) -> Result<Bytes, Error> {
     let mut buf = BytesMut::with_capacity(bytes.max(FRAME_HEAD_BYTES));
-    buf.put_slice(&head[LENGTH_BYTES..]);
+    buf.put_slice(key);
     let missing = bytes.saturating_sub(buf.len());
     if reader.buffer().len() >= missing {
         buf.put_slice(&reader.buffer()[..missing]);
@@ -259,7 +269,7 @@ async fn read_frame(
         }
     }
     buf.truncate(bytes);
-    Ok(Some((buf.freeze(), held)))
+    Ok(buf.freeze())
 }
 
 /// Reads the first bytes of the next frame. Buffered bytes need no timer, which saves one for each small request.

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 use model::NodeId;
 use model::controller::security::{Kind, Operation, Resource};
 use node_core::DoorContext;
-use node_core::access::{Access, Action, Caller, Guarded, Meter, Permit};
+use node_core::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
 use node_core::base::Base;
 use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection};
 use node_core::config::{ExtraListener, Limits};
@@ -38,6 +38,7 @@ mod response;
 mod sessions;
 mod share_sessions;
 mod table;
+mod throttle;
 mod view;
 
 /// The metric label of this listener.
@@ -77,7 +78,7 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let shared = Arc::new(Shared::new(rooms.clone(), budget));
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
-        let client = Client::new(&shared.rooms, &mut stream, registered.id());
+        let client = Client::new(&shared.rooms, &mut stream, &registered);
         connection::serve(stream, registered, shared.clone(), Arc::new(client), stop.clone())
     };
     listening.serve(stop.clone(), connection).await;
@@ -114,6 +115,7 @@ struct Client {
     peer: SocketAddr,
     /// Limits how many topics this connection may auto-create.
     topics: Meter,
+    throttle: Throttle,
     /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
     /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
@@ -127,15 +129,16 @@ struct Client {
 }
 
 impl Client {
-    fn new(rooms: &Rooms, stream: &mut Stream, connection: u64) -> Self {
+    fn new(rooms: &Rooms, stream: &mut Stream, registered: &RegisteredConnection) -> Self {
         let via = stream.local_addr();
         let peer = stream.peer_addr();
         Self {
-            connection,
+            connection: registered.id(),
             via,
             extra_listener: stream.extra_listener(),
             peer,
             topics: rooms.cluster.auto_create_meter(),
+            throttle: registered.throttle().clone(),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
             refusals: Default::default(),
@@ -196,6 +199,10 @@ impl Call {
         };
         let allowed = all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, &resource));
         allowed.filter_map(|operation| operation.kafka()).map(|code| 1 << code).sum()
+    }
+
+    fn throttle_time_ms(&self, rate: Rate) -> i32 {
+        throttle::time_ms(&self.client.throttle, rate)
     }
 
     /// Where the client connects from, as Kafka shows it.

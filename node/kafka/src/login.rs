@@ -158,6 +158,11 @@ impl Login {
         }
     }
 
+    /// Puts the quotas of a client without a login in force, which its first request may have to wait for.
+    pub(super) fn begin_visit(&mut self) -> Result<(), Error> {
+        if self.visit.is_none() { self.let_pass() } else { Ok(()) }
+    }
+
     fn let_pass(&mut self) -> Result<(), Error> {
         if self.exchange.is_some() {
             return Err(Error::Refused("a request in the middle of a login"));
@@ -168,8 +173,8 @@ impl Login {
         self.admit()?;
 
         if self.visit.is_none() {
+            self.registered.note_login(&self.caller, "")?;
             self.visit = Some(self.access().visit(&self.caller));
-            self.registered.note_login(&self.caller, "");
             *self.client.served.lock() = Some(self.caller.clone());
         }
         Ok(())
@@ -251,18 +256,20 @@ impl Login {
         if self.session.is_some() && principal != self.caller.principal {
             return Err(access.refuse_login(&self.caller).await.into());
         }
-        self.begin_session(exchange.mechanism, principal);
+        self.begin_session(exchange.mechanism, principal)?;
         Ok(last.into())
     }
 
-    fn begin_session(&mut self, mechanism: Mechanism, principal: Principal) {
+    fn begin_session(&mut self, mechanism: Mechanism, principal: Principal) -> Result<(), Error> {
+        let caller = Arc::new(self.caller.as_principal(principal));
+        self.registered.note_login(&caller, "")?;
         let lifetime = self.access().settings().login_lifetime;
         let ends = Instant::now().checked_add(lifetime).filter(|_| !lifetime.is_zero());
         self.session = Some(Session { mechanism, ends });
-        self.caller = Arc::new(self.caller.as_principal(principal));
-        self.registered.note_login(&self.caller, "");
+        self.caller = caller;
         *self.client.served.lock() = Some(self.caller.clone());
         self.visit = None;
+        Ok(())
     }
 }
 

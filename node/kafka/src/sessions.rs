@@ -51,6 +51,17 @@ pub struct Accepted {
     pub wanted: Vec<Wanted>,
 }
 
+impl Accepted {
+    /// The session id of a response that lists no partition for a quota's sake. Its session learns nothing, and no new
+    /// one begins, since Java drops such a response to a full fetch.
+    pub fn throttled_id(&self) -> i32 {
+        match self.mode {
+            Mode::Incremental(id) => id,
+            Mode::Sessionless | Mode::Full { .. } => NONE,
+        }
+    }
+}
+
 /// How a request uses a session.
 #[derive(Debug)]
 enum Mode {

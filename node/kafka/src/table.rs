@@ -133,6 +133,7 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
         ApiKey::CreateAcls => typed(call, body, api::create_acls::answer),
         ApiKey::DeleteAcls => typed(call, body, api::delete_acls::answer),
         ApiKey::DescribeClientQuotas => typed(call, body, api::describe_client_quotas::answer),
+        ApiKey::AlterClientQuotas => typed(call, body, api::alter_client_quotas::answer),
         ApiKey::DescribeUserScramCredentials => typed(call, body, api::describe_user_scram_credentials::answer),
         ApiKey::AlterUserScramCredentials => typed(call, body, api::alter_user_scram_credentials::answer),
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {

@@ -196,6 +196,9 @@ fn describe_request(api: ApiKey, version: i16, id: Uuid) -> AnyRequest {
             AnyRequest::DescribeQuorum(messages::DescribeQuorumRequest { topics, ..Default::default() })
         }
         ApiKey::DescribeClientQuotas => AnyRequest::DescribeClientQuotas(Default::default()),
+        ApiKey::AlterClientQuotas => {
+            AnyRequest::AlterClientQuotas(crate::kafka::quotas::alteration("client-id=other producer_byte_rate=1000"))
+        }
         ApiKey::DescribeProducers => {
             let topics = vec![TopicRequest { name: name(), partition_indexes: vec![0, 1], ..Default::default() }];
             AnyRequest::DescribeProducers(messages::DescribeProducersRequest { topics, ..Default::default() })
@@ -288,6 +291,7 @@ fn codes(response: &AnyResponse) -> Vec<i16> {
             r.topics.iter().flat_map(|t| &t.partitions).map(|p| p.error_code).collect()
         }
         AnyResponse::DescribeClientQuotas(r) => vec![r.error_code],
+        AnyResponse::AlterClientQuotas(r) => r.entries.iter().map(|entry| entry.error_code).collect(),
         AnyResponse::DescribeCluster(r) => vec![r.error_code],
         AnyResponse::DescribeTopicPartitions(r) => r.topics.iter().map(|t| t.error_code).collect(),
         AnyResponse::DescribeLogDirs(r) => r.results.iter().map(|d| d.error_code).chain([r.error_code]).collect(),

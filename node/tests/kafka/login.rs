@@ -63,6 +63,14 @@ impl Client {
         self.authenticate(1, format!("\0{name}\0{password}")).await
     }
 
+    /// Whether the node answers a login with the right password, instead of closing the connection.
+    pub async fn try_log_in(&mut self, name: &str) -> bool {
+        assert_eq!(self.handshake(1, "PLAIN").await, 0);
+        let auth_bytes = format!("\0{name}\0pencil").into();
+        self.send(1, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).await;
+        self.frame().await.is_some()
+    }
+
     /// Returns the server's first message, and the code of its last response. `forge` changes that first message.
     async fn scram(&mut self, name: &str, password: &str, forge: impl Fn(&str) -> String) -> (String, i16) {
         assert_eq!(self.handshake(1, "SCRAM-SHA-512").await, 0);

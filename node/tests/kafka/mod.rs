@@ -13,6 +13,7 @@ pub mod login;
 mod metadata;
 mod migration;
 mod produce;
+mod quotas;
 mod reassign;
 mod shares;
 mod three;

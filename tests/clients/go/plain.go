@@ -23,6 +23,7 @@ func plainRequests() map[int16]plain {
 		43:             {plainElectLeaders, electLeadersCodes},
 		44:             {plainIncrementalAlter, incrementalAlterCodes},
 		48:             {plainDescribeQuotas, describeQuotasCodes},
+		49:             {plainAlterQuotas, alterQuotasCodes},
 		50:             {plainDescribeCredentials, describeCredentialsCodes},
 		51:             {plainAlterCredentials, alterCredentialsCodes},
 		55:             {plainDescribeQuorum, describeQuorumCodes},
@@ -198,6 +199,20 @@ func plainDescribeQuotas(*wire, int16) kmsg.Request { return kmsg.NewPtrDescribe
 
 func describeQuotasCodes(response kmsg.Response) []int16 {
 	return []int16{response.(*kmsg.DescribeClientQuotasResponse).ErrorCode}
+}
+
+func plainAlterQuotas(*wire, int16) kmsg.Request {
+	request := kmsg.NewPtrAlterClientQuotasRequest()
+	request.ValidateOnly = true
+	request.Entries = []kmsg.AlterClientQuotasRequestEntry{{
+		Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "client-id"}},
+		Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1000}},
+	}}
+	return request
+}
+
+func alterQuotasCodes(response kmsg.Response) []int16 {
+	return []int16{response.(*kmsg.AlterClientQuotasResponse).Entries[0].ErrorCode}
 }
 
 func plainDescribeCredentials(*wire, int16) kmsg.Request {

@@ -260,6 +260,7 @@ messages! {
     CreateAcls, create_acls, create_acls_request::CreateAclsRequestData as CreateAclsRequest, create_acls_response::CreateAclsResponseData as CreateAclsResponse;
     DeleteAcls, delete_acls, delete_acls_request::DeleteAclsRequestData as DeleteAclsRequest, delete_acls_response::DeleteAclsResponseData as DeleteAclsResponse;
     DescribeClientQuotas, describe_client_quotas, describe_client_quotas_request::DescribeClientQuotasRequestData as DescribeClientQuotasRequest, describe_client_quotas_response::DescribeClientQuotasResponseData as DescribeClientQuotasResponse;
+    AlterClientQuotas, alter_client_quotas, alter_client_quotas_request::AlterClientQuotasRequestData as AlterClientQuotasRequest, alter_client_quotas_response::AlterClientQuotasResponseData as AlterClientQuotasResponse;
     SaslHandshake, sasl_handshake, sasl_handshake_request::SaslHandshakeRequestData as SaslHandshakeRequest, sasl_handshake_response::SaslHandshakeResponseData as SaslHandshakeResponse;
     SaslAuthenticate, sasl_authenticate, sasl_authenticate_request::SaslAuthenticateRequestData as SaslAuthenticateRequest, sasl_authenticate_response::SaslAuthenticateResponseData as SaslAuthenticateResponse;
     DescribeUserScramCredentials, describe_user_scram_credentials, describe_user_scram_credentials_request::DescribeUserScramCredentialsRequestData as DescribeUserScramCredentialsRequest, describe_user_scram_credentials_response::DescribeUserScramCredentialsResponseData as DescribeUserScramCredentialsResponse;

@@ -151,6 +151,7 @@ apis! {
     ListPartitionReassignments  = 46, 0..=0, flexible 0, advertised 0, false;
     OffsetDelete            = 47, 0..=0,  flexible 1,  advertised 0, false;
     DescribeClientQuotas    = 48, 0..=1,  flexible 1,  advertised 0, false;
+    AlterClientQuotas       = 49, 0..=1,  flexible 1,  advertised 0, false;
     DescribeUserScramCredentials = 50, 0..=0, flexible 0, advertised 0, false;
     AlterUserScramCredentials    = 51, 0..=0, flexible 0, advertised 0, false;
     DescribeQuorum          = 55, 0..=2,  flexible 0,  advertised 0, false;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::controller::security::{Operation, SecurityChange};
 use model::controller::{self, Command, Outcome};
-use node_core::access::{self, Guarded, Run};
+use node_core::access::{self, Guarded, Rate, Run};
 use node_core::base;
 use node_core::cluster::NotSecured;
 use tokio::time::{Instant, sleep, timeout};
@@ -69,7 +69,8 @@ pub(super) fn not_secured(why: NotSecured) -> KafkaError {
     }
 }
 
-async fn each_by<T, R, F>(
+/// Hands the items that are not refused to `propose`, and returns the results of all.
+pub(super) async fn each_by<T, R, F>(
     items: Vec<Result<T, KafkaError>>,
     propose: impl FnOnce(Vec<T>) -> F,
 ) -> Vec<Result<R, KafkaError>>
@@ -107,10 +108,14 @@ async fn propose<R>(
 ) -> Result<Vec<Result<R, KafkaError>>, KafkaError> {
     let command = call.authorize(Run, command)?;
     call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
-    let reply = match timeout(patience, call.rooms().cluster.control(command)).await {
+    let reply = match timeout(patience, call.rooms().cluster.control_for(&call.caller, command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => {
-            return Err(KafkaError::new(ErrorCode::RequestTimedOut, "the controller did not answer in time"));
+            let why = match call.throttle_time_ms(Rate::Mutate) {
+                0 => "the controller did not answer in time",
+                _ => "the request has timed out while its client is over its controller_mutation_rate",
+            };
+            return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
         }
     };
     // The client may ask another node next, and some clients cache metadata for minutes.

@@ -1,5 +1,6 @@
 //! CreatePartitions (37): a topic grows (KIP-195).
 use model::controller::{Command, CreatePartitions, MorePartitions};
+use node_core::access::Rate;
 use node_core::cluster::outcome;
 use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
@@ -31,7 +32,8 @@ pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> Crea
             ..Default::default()
         }
     });
-    CreatePartitionsResponse { results: results.collect(), ..Default::default() }
+    let throttle_time_ms = call.throttle_time_ms(Rate::Mutate);
+    CreatePartitionsResponse { results: results.collect(), throttle_time_ms, ..Default::default() }
 }
 
 fn more(asked: CreatePartitionsTopic) -> Result<MorePartitions, KafkaError> {

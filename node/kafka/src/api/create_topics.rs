@@ -5,6 +5,7 @@ use model::controller::image::Configs;
 use model::controller::security::Operation;
 use model::controller::{Command, ConfigResource, CreateTopics, CreatedTopic, Image, NewTopic, Topic};
 use model::{NodeId, TopicId};
+use node_core::access::Rate;
 use node_core::cluster::ConfigIntake;
 use node_core::cluster::outcome;
 use tokio::time::Instant;
@@ -51,7 +52,8 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
             ..Default::default()
         },
     });
-    CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
+    let throttle_time_ms = call.throttle_time_ms(Rate::Mutate);
+    CreateTopicsResponse { topics: topics.collect(), throttle_time_ms, ..Default::default() }
 }
 
 /// The requested configs. `new_topic` refuses a config without a value.

@@ -2,7 +2,7 @@
 use model::TopicId;
 use model::controller::security::Authorization;
 use model::controller::{Command, DeleteTopics, TopicRef};
-use node_core::access::Delete;
+use node_core::access::{Delete, Rate};
 use node_core::cluster::outcome;
 use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -45,7 +45,8 @@ pub(crate) async fn answer(call: Call, request: DeleteTopicsRequest) -> DeleteTo
             ..Default::default()
         },
     });
-    DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }
+    let throttle_time_ms = call.throttle_time_ms(Rate::Mutate);
+    DeleteTopicsResponse { responses: responses.collect(), throttle_time_ms, ..Default::default() }
 }
 
 fn by_name(name: Str) -> DeleteTopicState {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
 use model::record::BatchKind;
-use node_core::access::{Permit, Read};
+use node_core::access::{Permit, Rate, Read};
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
 use node_core::listening::MemoryPermit;
 use node_core::log::{Isolation, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
@@ -19,11 +19,11 @@ use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
 use super::{endpoints, epoch, isolation, node, partition, served_batch, topic, wait_deadline};
-use crate::Call;
 use crate::answer::Error;
 use crate::errors::Verb;
 use crate::response::Response;
 use crate::sessions::{Key, Wanted};
+use crate::{Call, throttle};
 
 /// Topic ids take the place of names (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -34,24 +34,26 @@ const NO_EPOCH: i32 = -1;
 
 pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
     let request: FetchRequest = messages::decode_request(call.version, body)?;
-    let (response, held) = match call.shared.sessions.accept(&request, call.version >= TOPIC_IDS_FROM) {
-        Err(code) => (respond(code, 0, Vec::new()), None),
-        Ok(accepted) => {
-            let (round, held) = fetch(&call, &request, &accepted.wanted).await;
-            let (session_id, told) = call.shared.sessions.answer(accepted, round.partitions);
-            let mut response = respond(ErrorCode::None, session_id, by_topic(told));
-            response.node_endpoints = endpoints(&call, &round.leaders, |node_id, host, port, rack| NodeEndpoint {
-                node_id,
-                host,
-                port,
-                rack,
-                ..Default::default()
-            });
-            (response, Some(held))
-        }
+    let encode = |response: FetchResponse, held: Option<MemoryPermit>| {
+        encode_fetch_response(call.correlation_id, call.version, &response).map(|parts| Response::new(parts, held))
     };
-    let parts = encode_fetch_response(call.correlation_id, call.version, &response)?;
-    Ok(Some(Response::new(parts, held)))
+    let accepted = match call.shared.sessions.accept(&request, call.version >= TOPIC_IDS_FROM) {
+        Ok(accepted) => accepted,
+        Err(code) => return Ok(Some(encode(respond(code, 0, Vec::new()), None)?)),
+    };
+    let Some((round, held)) = fetch(&call, &request, &accepted.wanted).await else {
+        let mut response = respond(ErrorCode::None, accepted.throttled_id(), Vec::new());
+        // Clients take a full response without partitions and without this time for a broken one.
+        response.throttle_time_ms = call.throttle_time_ms(Rate::Consume).max(1);
+        return Ok(Some(encode(response, None)?));
+    };
+
+    let (session_id, told) = call.shared.sessions.answer(accepted, round.partitions);
+    let mut response = respond(ErrorCode::None, session_id, by_topic(told));
+    let endpoint = |node_id, host, port, rack| NodeEndpoint { node_id, host, port, rack, ..Default::default() };
+    response.node_endpoints = endpoints(&call, &round.leaders, endpoint);
+    let response = encode(response, Some(held))?;
+    Ok(Some(if round.bytes > 0 { throttle::counted(&call.client.throttle, response) } else { response }))
 }
 
 fn respond(error: ErrorCode, session_id: i32, topics: Vec<FetchedTopic>) -> FetchResponse {
@@ -85,10 +87,11 @@ struct Round {
     is_due: bool,
 }
 
-/// Reads until there is enough to answer or the client's time is over.
-async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round, MemoryPermit) {
+/// Reads until there is enough to answer or the client's time is over. `None` if a quota has used up that time.
+async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option<(Round, MemoryPermit)> {
     let deadline = wait_deadline(request.max_wait_ms);
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
+    let max_bytes = throttle::fetch_bytes(&call.client.throttle, max_bytes);
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
     let access = &call.rooms().access;
     let mut changes = access.changes();
@@ -96,6 +99,9 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
     let partitions: Vec<PartitionRef> = found.iter().flatten().map(|partition| **partition).collect();
     let mut wake = call.rooms().log.wake(&partitions);
     loop {
+        if !throttle::before_fetch(&call.client, deadline).await {
+            return None;
+        }
         let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
         if access.changes() != changes {
             changes = access.changes();
@@ -116,7 +122,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> (Round
         held.shrink_to(round.bytes);
         let enough = round.bytes + round.skipped_bytes >= min_bytes;
         if enough || round.is_due || partitions.is_empty() || Instant::now() >= deadline {
-            return (round, held);
+            return Some((round, held));
         }
         drop((round, held));
         // On the deadline one more read answers with whatever is there.

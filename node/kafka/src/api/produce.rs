@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::{self, Image};
-use node_core::access::{Permit, TransactionalId, Write};
+use node_core::access::{Permit, Rate, TransactionalId, Write};
 use node_core::base::{Error as BaseError, Leader};
 use node_core::groups::{TransactionError, TransactionalProduce};
 use node_core::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
@@ -269,7 +269,8 @@ fn respond(call: &Call, topics: &mut [Topic<Outcome>]) -> ProduceResponse {
         rack,
         ..Default::default()
     });
-    ProduceResponse { responses, node_endpoints, ..Default::default() }
+    let throttle_time_ms = call.throttle_time_ms(Rate::Produce);
+    ProduceResponse { responses, throttle_time_ms, node_endpoints, ..Default::default() }
 }
 
 fn answer(index: i32, outcome: Outcome, leaders: &mut BTreeSet<NodeId>) -> PartitionProduceResponse {

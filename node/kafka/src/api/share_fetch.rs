@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
+use node_core::access::Rate;
 use node_core::cursors::{Acquired, AcquiredRange};
 use node_core::listening::MemoryPermit;
 use node_core::shares::{AcquireLimit, PartitionResponse, ShareFetch};
@@ -20,11 +21,11 @@ use wire::kafka::messages::{self, ShareFetchRequest, ShareFetchResponse};
 use super::acknowledgements::{Acknowledgements, acknowledgements_of};
 use super::shares::{current_leader, partition_by_id, partition_refusal, session_key};
 use super::{endpoints, served_batch, uuid, wait_deadline};
-use crate::Call;
 use crate::answer::Error;
 use crate::errors::KafkaError;
 use crate::response::Response;
 use crate::share_sessions::{EPOCH_NEW, PartitionChanges, SessionStep};
+use crate::{Call, throttle};
 
 /// The acquire mode that asks for no more than `max_records` (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
@@ -62,9 +63,15 @@ pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, 
 
     let (mut body, batches) = respond(&call, &acknowledgements, partitions);
     body.acquisition_lock_timeout_ms = i32::try_from(step.session.lock_ms()).unwrap_or(i32::MAX);
+    // A client that pauses acknowledges nothing meanwhile, while the locks of its records run.
+    if kept.is_none() {
+        body.throttle_time_ms = call.throttle_time_ms(Rate::Consume);
+    }
     let parts = encode_share_fetch_response(call.correlation_id, call.version, &body, &batches)?;
     Ok(Some(match kept {
-        Some((memory, handover)) => Response::of_share(parts, memory, handover),
+        Some((memory, handover)) => {
+            throttle::counted(&call.client.throttle, Response::of_share(parts, memory, handover))
+        }
         None => Response::new(parts, None),
     }))
 }
@@ -106,12 +113,17 @@ async fn acquire(
 
     let is_exact = request.share_acquire_mode == RECORD_LIMIT;
     let bytes_max = call.shared.limits.fetch_bytes_max.min(partitions.saturating_mul(PARTITION_BYTES));
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max);
-    // Acknowledgements do not wait for memory.
+    let bytes_max =
+        throttle::fetch_bytes(&call.client.throttle, usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max));
+    // Acknowledgements wait neither for a quota nor for memory.
     let memory_deadline = if acknowledges(request) { Instant::now() } else { deadline };
 
     loop {
-        let memory = timeout_at(memory_deadline, call.shared.budget.fetch(bytes_max)).await.ok();
+        let memory = async {
+            call.client.throttle.wait(Rate::Consume).await;
+            call.shared.budget.fetch(bytes_max).await
+        };
+        let memory = timeout_at(memory_deadline, memory).await.ok();
         let limit = match &memory {
             Some((_, bytes)) if !call.client.closed.initialized() => AcquireLimit { records, is_exact, bytes: *bytes },
             _ => AcquireLimit::default(),

@@ -10,6 +10,7 @@ use wire::kafka::{ErrorCode, Uuid};
 
 use super::clients::{ACCEPT, Delivery, EARLIEST, Member, NAME, OK, Queue, acquired, delivered, partitions};
 use crate::kafka::fetch::TOPIC;
+use crate::kafka::quotas::alter;
 use crate::kafka::transactions::clients::{Producer, TV2, committed, error};
 
 #[tokio::test]
@@ -198,4 +199,23 @@ async fn the_lag_has_open_records_and_no_marker_that_follows_the_last_fetch() {
 async fn read_committed_delivers_only_what_is_committed() {
     let configs = [EARLIEST, ("share.isolation.level", "read_committed")];
     assert_eq!(around_a_commit(&configs).await, [vec![], vec![(2, 1)]]);
+}
+
+#[tokio::test]
+async fn a_throttled_member_acknowledges_at_once_and_acquires_nothing() {
+    let mut queue = Queue::start(1, &[EARLIEST]).await;
+    queue.write(0, 1).await;
+    let mut ann = queue.join("ann").await;
+    alter(&mut queue.admin, "user consumer_byte_rate=1").await;
+    assert_eq!(ann.take().await, delivered(0..1, 1));
+    queue.write(0, 1).await;
+
+    let request = ShareFetchRequest { max_wait_ms: 60_000, ..ann.request_with(0..1, ACCEPT) };
+    let throttled = ann.client.call(2, &request).await;
+    assert_eq!((acquired(&throttled), throttled.throttle_time_ms), (Vec::new(), 1_000));
+    queue.reaches(1, 1).await;
+    assert!(ann.poll().await.is_empty());
+
+    alter(&mut queue.admin, "user consumer_byte_rate").await;
+    assert_eq!(ann.take().await, delivered(1..2, 1), "waiting has used up no delivery");
 }

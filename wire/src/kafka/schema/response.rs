@@ -477,6 +477,7 @@ pub(crate) const fn of(api: ApiKey) -> &'static [Field] {
         ApiKey::CreateAcls => security::CREATE_ACLS,
         ApiKey::DeleteAcls => security::DELETE_ACLS,
         ApiKey::DescribeClientQuotas => security::DESCRIBE_QUOTAS,
+        ApiKey::AlterClientQuotas => security::ALTER_QUOTAS,
         ApiKey::SaslHandshake => security::SASL_HANDSHAKE,
         ApiKey::SaslAuthenticate => security::SASL_AUTHENTICATE,
         ApiKey::DescribeUserScramCredentials => security::DESCRIBE_CREDENTIALS,

@@ -16,6 +16,10 @@ const HOST: Field = field("host", STR);
 const OPERATION: Field = field("operation", I8);
 const PERMISSION: Field = field("permission type", I8);
 
+const ENTITY: Field = field("entity", array_of![field("type", STR), field("name", STR).nullable(0)]);
+const KEY: Field = field("key", STR);
+const VALUE: Field = field("value", Kind::Fixed(8));
+
 pub(super) mod request {
     use super::*;
 
@@ -44,6 +48,11 @@ pub(super) mod request {
             array_of![field("entity type", STR), field("match type", I8), field("match", STR).nullable(0)],
         ),
         field("strict", BOOL),
+    ];
+
+    pub(in crate::kafka::schema) const ALTER_QUOTAS: &[Field] = &[
+        field("entries", array_of![ENTITY, field("ops", array_of![KEY, VALUE, field("remove", BOOL)])]),
+        field("validate only", BOOL),
     ];
 
     pub(in crate::kafka::schema) const DESCRIBE_CREDENTIALS: &[Field] = &[field("users", array_of![USER]).nullable(0)];
@@ -80,11 +89,15 @@ pub(super) mod response {
     pub(in crate::kafka::schema) const DELETE_ACLS: &[Field] =
         &[THROTTLE, field("filter results", array_of![ERROR, MESSAGE, MATCHING])];
 
-    const ENTITY: Field = field("entity", array_of![field("type", STR), field("name", STR).nullable(0)]);
-    const QUOTAS: Field = field("values", array_of![field("key", STR), field("value", Kind::Fixed(8))]);
+    pub(in crate::kafka::schema) const DESCRIBE_QUOTAS: &[Field] = &[
+        THROTTLE,
+        ERROR,
+        MESSAGE,
+        field("entries", array_of![ENTITY, field("values", array_of![KEY, VALUE])]).nullable(0),
+    ];
 
-    pub(in crate::kafka::schema) const DESCRIBE_QUOTAS: &[Field] =
-        &[THROTTLE, ERROR, MESSAGE, field("entries", array_of![ENTITY, QUOTAS]).nullable(0)];
+    pub(in crate::kafka::schema) const ALTER_QUOTAS: &[Field] =
+        &[THROTTLE, field("entries", array_of![ERROR, MESSAGE, ENTITY])];
 
     pub(in crate::kafka::schema) const SASL_AUTHENTICATE: &[Field] =
         &[ERROR, MESSAGE, TOKEN, field("session lifetime", I64).since(1)];

@@ -66,6 +66,7 @@ fn request_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byte
         ApiKey::CreateAcls => through::<oracle::CreateAclsRequest>(version, body),
         ApiKey::DeleteAcls => through::<oracle::DeleteAclsRequest>(version, body),
         ApiKey::DescribeClientQuotas => through::<oracle::DescribeClientQuotasRequest>(version, body),
+        ApiKey::AlterClientQuotas => through::<oracle::AlterClientQuotasRequest>(version, body),
         ApiKey::SaslHandshake => through::<oracle::SaslHandshakeRequest>(version, body),
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateRequest>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsRequest>(version, body),
@@ -130,6 +131,7 @@ fn response_through_oracle(api: ApiKey, version: i16, body: Bytes) -> Option<Byt
         ApiKey::CreateAcls => through::<oracle::CreateAclsResponse>(version, body),
         ApiKey::DeleteAcls => through::<oracle::DeleteAclsResponse>(version, body),
         ApiKey::DescribeClientQuotas => through::<oracle::DescribeClientQuotasResponse>(version, body),
+        ApiKey::AlterClientQuotas => through::<oracle::AlterClientQuotasResponse>(version, body),
         ApiKey::SaslHandshake => through::<oracle::SaslHandshakeResponse>(version, body),
         ApiKey::SaslAuthenticate => through::<oracle::SaslAuthenticateResponse>(version, body),
         ApiKey::DescribeUserScramCredentials => through::<oracle::DescribeUserScramCredentialsResponse>(version, body),
@@ -189,7 +191,8 @@ fn requests_agree() {
         assert_eq!((header.request_api_key, header.correlation_id), (api.key as i16, 99));
         let parsed = frame::parse_request(frame).unwrap();
         assert_eq!(parsed.body, after_header, "{context}");
-        assert_eq!(AnyRequest::decode(api.key, version, parsed.body.clone()).unwrap(), request, "{context}");
+        let again = AnyRequest::decode(api.key, version, parsed.body.clone()).unwrap();
+        assert_eq!(format!("{again:?}"), format!("{request:?}"), "{context}"); // A quota may be NaN.
         let oracles = request_through_oracle(api.key, version, parsed.body.clone());
         oracles.inspect(|bytes| assert_eq!(*bytes, parsed.body, "{context}")).is_some()
     });

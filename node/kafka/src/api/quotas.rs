@@ -1,0 +1,16 @@
+//! What the two APIs of quotas share: Kafka's types of entities, and the refusal of bad input.
+use wire::kafka::ErrorCode;
+
+use crate::errors::KafkaError;
+
+pub(super) const USER: &str = "user";
+pub(super) const CLIENT_ID: &str = "client-id";
+pub(super) const IP: &str = "ip";
+
+pub(super) fn unknown_type(kind: &str) -> String {
+    format!("'{kind:.100}' is no entity type: use {USER}, {CLIENT_ID} or {IP}")
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> KafkaError {
+    KafkaError::new(ErrorCode::InvalidRequest, why)
+}
