@@ -69,6 +69,12 @@ impl Reader {
         self.read(group, from..to, max_bytes, true).await
     }
 
+    /// Drops the entries that `entries_aside` keeps for a second read. The next read then gets their memory, which
+    /// costs a fraction of fresh pages.
+    pub fn forget(&self, group: GroupId, indexes: Range<u64>) {
+        self.rereads.forget(group, indexes);
+    }
+
     async fn read(
         &self,
         group: GroupId,

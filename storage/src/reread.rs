@@ -1,6 +1,7 @@
 //! The large entries that were read from the engine last. A consumer that takes a few records at a time comes back to
 //! the same entry many times. Bounded by `KEPT_BYTES`.
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use model::GroupId;
 use parking_lot::Mutex;
@@ -36,5 +37,9 @@ impl RereadCache {
         });
         let evicted = kept.len() - newest.count();
         kept.drain(..evicted);
+    }
+
+    pub(crate) fn forget(&self, group: GroupId, indexes: Range<u64>) {
+        self.0.lock().retain(|((of, _), entry)| *of != group || !indexes.contains(&entry.index));
     }
 }

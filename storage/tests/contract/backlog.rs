@@ -51,3 +51,16 @@ async fn a_large_entry_is_read_once_until_it_is_cut_or_displaced() {
     }
     assert_eq!(reads(), 42);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_forgotten_entries_are_read_again() {
+    let (writer, reader) = backlog().await;
+    let reads = || writer.stats().cold_entries.load(Relaxed);
+    reader.entries_aside(GROUP, 1, 4, usize::MAX).await.unwrap();
+    reader.forget(GROUP, 2..3);
+
+    for (index, expected) in [(1, 3), (3, 3), (2, 4)] {
+        term_at(&reader, index).await;
+        assert_eq!(reads(), expected, "after entry {index}");
+    }
+}

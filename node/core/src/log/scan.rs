@@ -44,8 +44,14 @@ impl Log {
         visit: impl FnMut(LiveBatch) -> Step + Send,
     ) -> Result<Option<ReadPosition>, Error> {
         let step_bytes = max_bytes.clamp(STEP_BYTES, STEP_BYTES_MAX);
-        let scan = Scan { want: from, place: place(local, from)?, step_bytes };
-        self.run_scan(local, scan, upto, step_bytes, visit).await
+        let place = place(local, from)?;
+        let resume = self.run_scan(local, Scan { want: from, place, step_bytes }, upto, step_bytes, visit).await?;
+
+        // A reader that takes whole steps does not come back for the entries that it has passed.
+        if let Some(resume) = resume.filter(|_| max_bytes >= STEP_BYTES) {
+            self.reader.forget(local.group(), place.index..resume.index);
+        }
+        Ok(resume)
     }
 
     /// Like `scan`, for a visitor that will stop at about the end of `offsets`. The first read is sized by the log's
