@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, codec};
@@ -241,12 +243,12 @@ impl ValueLog {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| failed(pointer.file, &error))?,
         };
-        let mut value = vec![0; pointer.value_bytes()];
-        match file.read_exact_at(&mut value, u64::from(pointer.offset)) {
-            Ok(()) if crc32c::crc32c(&value) == pointer.crc32c => Ok(Some(value.into())),
-            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(failed(pointer.file, &error)),
-            _ => Err(Error::Corrupt(format!("{}: a value is not what was written", self.path(pointer.file).display()))),
+        let value = read_at(&file, pointer).map_err(|error| failed(pointer.file, &error))?;
+        if value.len() != pointer.value_bytes() || crc32c::crc32c(&value) != pointer.crc32c {
+            let path = self.path(pointer.file);
+            return Err(Error::Corrupt(format!("{}: a value is not what was written", path.display())));
         }
+        Ok(Some(value.into()))
     }
 
     fn file(&self, number: u64) -> io::Result<Arc<File>> {
@@ -285,6 +287,18 @@ impl ValueLog {
         numbers.sort_unstable();
         Ok(numbers)
     }
+}
+
+/// The bytes at `pointer`, or fewer if the file ends early. Unlike `read_exact_at`, this needs no zeroed memory.
+fn read_at(file: &File, pointer: &Pointer) -> io::Result<Vec<u8>> {
+    let mut value: Vec<u8> = Vec::with_capacity(pointer.value_bytes());
+    while value.len() < pointer.value_bytes() {
+        let offset = u64::from(pointer.offset) + value.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity(&mut value), offset))? == 0 {
+            break;
+        }
+    }
+    Ok(value)
 }
 
 /// The group id that a key begins with.
