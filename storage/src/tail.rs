@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::committer::{Change, Done, Queue};
 use crate::engine::{Engine, Op, ScanLimit, Table};
-use crate::size::{Point, SizeLine};
+use crate::size::{MARK_BYTES, Point, SizeLine};
 use crate::writer::LogEntry;
 use crate::{Closed, Error, RowKind, Stats, keys};
 
@@ -192,6 +192,11 @@ impl Tails {
         let to = to.min(bounds.last.saturating_add(1));
         let cached = tail.cached_from();
         let cold = from..to.min(cached).max(from);
+        // A read that ends far before the cached entries would clone them in vain.
+        let cold_bytes = || tail.size.bytes_upto(cold.end - 1).saturating_sub(tail.size.bytes_upto(from));
+        let is_far = !cold.is_empty() && cold_bytes().saturating_sub(2 * MARK_BYTES) > max_bytes as u64;
+        let to = if is_far { cold.end } else { to };
+
         let mut left = max_bytes;
         let entries: Vec<LogEntry> = tail
             .slots
