@@ -31,6 +31,9 @@ const TOPIC_IDS_FROM: i16 = 13;
 const ZSTD_FROM: i16 = 10;
 /// The leader epoch when none is reported.
 const NO_EPOCH: i32 = -1;
+/// A response of this size leaves its last `SPARE_BYTES` unused: a further partition would read more than it adds.
+const LARGE_BYTES: usize = 1 << 20;
+const SPARE_BYTES: usize = 64 << 10;
 
 pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
     let request: FetchRequest = messages::decode_request(call.version, body)?;
@@ -195,7 +198,8 @@ async fn read(
         Ok(read) => {
             round.is_due |= read.is_full;
             round.skipped_bytes += read.skipped_bytes;
-            if (read.is_full && max_bytes == round.left) || round.skipped_bytes >= SKIPPED_BYTES_MAX {
+            let spare = if round.bytes + max_bytes >= LARGE_BYTES { SPARE_BYTES } else { 0 };
+            if (read.is_full && max_bytes + spare >= round.left) || round.skipped_bytes >= SKIPPED_BYTES_MAX {
                 round.is_due = true;
                 round.left = 0;
             }
