@@ -9,18 +9,18 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use node_core::seams::Stream;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
 use tokio::task::AbortHandle;
+use wire::kafka::ApiKey;
 use wire::kafka::messages::{self, RequestBody, ResponseBody};
-use wire::kafka::{ApiKey, frame};
 
 use super::Error;
 use super::login::{CLIENT_ID, Opened, Versions};
 
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
 const INFLIGHT_MAX: usize = 256;
-const FRAME_BYTES_MAX: usize = 256 << 20;
+const FRAME_BYTES_MAX: u32 = 256 << 20;
 
 /// The requests in flight; `None` once the connection is gone.
 type Pipeline = Mutex<Option<VecDeque<(i32, oneshot::Sender<Bytes>)>>>;
@@ -114,22 +114,27 @@ impl Connection {
 }
 
 /// Reads responses until the connection ends, then fails all requests in flight.
-async fn read_answers(mut read: ReadHalf<Stream>, pipeline: Arc<Pipeline>) {
-    let mut buffer = BytesMut::new();
+async fn read_answers(read: ReadHalf<Stream>, pipeline: Arc<Pipeline>) {
+    let mut read = BufReader::new(read);
     let take = || pipeline.lock().as_mut().and_then(VecDeque::pop_front);
-    'connection: loop {
-        while let Ok(Some(frame)) = frame::next_response(&mut buffer, FRAME_BYTES_MAX) {
-            let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
-            match take() {
-                Some((expected, waiter)) if Some(expected) == correlation => drop(waiter.send(frame)),
-                _ => break 'connection,
-            }
-        }
-        buffer.reserve(frame::read_hint(&buffer));
-        match read.read_buf(&mut buffer).await {
-            Ok(count) if count > 0 => {}
+    while let Some(frame) = read_frame(&mut read).await {
+        let correlation = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
+        match take() {
+            Some((expected, waiter)) if Some(expected) == correlation => drop(waiter.send(frame)),
             _ => break,
         }
     }
     pipeline.lock().take();
+}
+
+/// The next frame without its length, in memory of its own size; `None` if the connection ends or the frame is too
+/// large.
+async fn read_frame(read: &mut BufReader<ReadHalf<Stream>>) -> Option<Bytes> {
+    let bytes = read.read_u32().await.ok().filter(|bytes| *bytes <= FRAME_BYTES_MAX)?;
+    let mut frame = BytesMut::with_capacity(bytes as usize);
+    let mut body = read.take(u64::from(bytes));
+    while body.limit() > 0 {
+        body.read_buf(&mut frame).await.ok().filter(|count| *count > 0)?;
+    }
+    Some(frame.freeze())
 }
