@@ -6,7 +6,7 @@ A report has only what was measured. `cpu_us` is the CPU time of all servers for
 import json
 import re
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import programs
 from watch import Failed, Line, matching, watch
@@ -58,6 +58,16 @@ class Cluster:
     filled: set[str] = field(default_factory=set)
     # TV1 or TV2, once a load has chosen it.
     transaction_protocol: str = ""
+    # Flotilla's program, and its addresses by protocol.
+    binary: str = ""
+    doors: dict[str, list[str]] = field(default_factory=dict)
+    # Reports that later loads are measured against.
+    earlier: dict[str, Report] = field(default_factory=dict)
+
+    def door(self, protocol: str) -> "Cluster | None":
+        """The same servers, if they speak this protocol."""
+        urls = self.urls if protocol == self.protocol else self.doors.get(protocol)
+        return replace(self, protocol=protocol, urls=urls) if urls else None
 
     def run(self, command: list[str], seconds: int) -> list[Line]:
         environment = {"FLOTILLA_ADMIN": self.admin} if self.admin else {}

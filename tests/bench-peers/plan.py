@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import clients
+import fairness
 import nats_bench
 import programs
 import shares
@@ -29,6 +30,8 @@ class Table:
     extent: Callable[[int], str] = "ran for {} s".format
     # Another version of Kafka than that of the tests.
     kafka_version: str = ""
+    # Whether the reports have rates and costs, which the table then compares.
+    has_rates: bool = True
 
 
 def bench(arguments: str) -> Load:
@@ -167,6 +170,15 @@ NATS_BENCH_LOADS = {
     "publish, 100,000 subjects": partial(nats_bench.publishes, subjects=100_000),
 }
 
+FAIRNESS_LOADS = {
+    "a process that burns a core": fairness.burner,
+    "a flood by Kafka": fairness.kafka_flood,
+    "a flood by AMQP": partial(fairness.flood, protocol="amqp", load="amqp"),
+    "a flood by Redis": partial(fairness.flood, protocol="redis", load="xadd"),
+    "a flood by NATS": partial(fairness.flood, protocol="nats", load="nats"),
+    "Kafka's flood, with a quota of a tenth of its speed": fairness.held_flood,
+}
+
 KAFKA = Kafka("Apache Kafka, defaults")
 KAFKA_FLUSHING = Kafka("Apache Kafka, flush each batch", ("log.flush.interval.messages=1",))
 
@@ -217,6 +229,11 @@ TABLES = {
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],
         loads=NATS_BENCH_LOADS,
         extent=lambda seconds: f"of nats {programs.NATS_TOOL_VERSION} ran for at least {seconds} s"),
+    "fairness": Table(
+        systems=[Flotilla("amqp", doors=("kafka", "redis", "nats")), KAFKA, Rabbit()],
+        warm_up=[fairness.quiet],
+        loads=FAIRNESS_LOADS,
+        has_rates=False),
 }
 
 

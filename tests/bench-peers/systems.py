@@ -116,6 +116,8 @@ class Flotilla:
     protocol: str
     name: str = "Flotilla"
     binary: str = programs.FLOTILLA
+    # Further protocols whose ports are open.
+    doors: tuple[str, ...] = ()
 
     def version(self) -> str:
         if f"--{self.protocol}-port" not in programs.output(self.binary, "dev", "--help"):
@@ -123,7 +125,7 @@ class Flotilla:
         return f"{self.name} {programs.output(self.binary, '--version').split()[1]}"
 
     def start(self, site: Site) -> Cluster:
-        listeners = dict.fromkeys(["admin", "kafka", "peer", "amqp", self.protocol])
+        listeners = dict.fromkeys(["admin", "kafka", "peer", "amqp", self.protocol, *self.doors])
         base = free_ports(NODES * len(listeners))
         ports = [f"--{name}-port={base + NODES * index}" for index, name in enumerate(listeners)]
         ready = site.spawn_until([self.binary, "dev", "--plain", "--data", site.folder / "data", *ports],
@@ -132,7 +134,8 @@ class Flotilla:
         nodes = json.loads(ready)["nodes"]
         url = "amqp://guest:guest@{}/" if self.protocol == "amqp" else "{}"
         urls = [url.format(node[self.protocol]) for node in nodes]
-        return Cluster(self.protocol, urls, [node["pid"] for node in nodes], admin=f"127.0.0.1:{base}")
+        return Cluster(self.protocol, urls, [node["pid"] for node in nodes], admin=f"127.0.0.1:{base}",
+                       binary=self.binary, doors={door: [node[door] for node in nodes] for door in self.doors})
 
 
 @dataclass(frozen=True)

@@ -56,9 +56,12 @@ def ratio(ours: Report, theirs: Report, key: str) -> str:
 
 
 def cell(report: Report) -> str:
-    """Records a second; then the latencies and the CPU time of a record, if the load has them. Or a pause."""
+    """Records a second; then the latencies and the CPU time of a record, if the load has them. Or a pause, or waits."""
     if "pause_ms" in report:
         return f"pause of {number(report, 'pause_ms', 0)} ms"
+    if "slowdown" in report:
+        flood = f", {rounded(report['mb_per_s'])} MB/s" if "mb_per_s" in report else ""
+        return f"{rounded(report['p50_ms'])}/{rounded(report['p99_ms'])}, {rounded(report['slowdown'])}x{flood}"
     text = number(report, "records_per_s", 0)
     if "p50_ms" in report:
         text += f" ({rounded(report['p50_ms'])}/{rounded(report['p99_ms'])})"
@@ -95,6 +98,11 @@ def side_by_side(results: Results) -> str:
         headings.append("ratio")
         columns.append([*(ratio(*reports.values(), "records_per_s") for reports in medians), "", ""])
     return grid(headings, [list(row) for row in zip(labels, *columns)])
+
+
+def only_cells(results: Results) -> str:
+    rows = [[load, *map(cell, reports.values())] for load, reports in results.medians().items()]
+    return grid(["load", *results.versions], rows)
 
 
 def against(results: Results) -> str:

@@ -33,12 +33,14 @@ type options struct {
 	seconds, warmUp time.Duration
 	pids            []string
 	batch           int
-	waitAOF         bool
+	waitAOF, flood  bool
+	// Messages a second for each queue; 0 is as many as its window allows.
+	rate int
 }
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("usage: publish nats|core|amqp|xadd|xreadgroup|setnx --urls URL,... [--batch N] [--waitaof] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
+		fail("usage: publish nats|core|amqp|xadd|xreadgroup|setnx --urls URL,... [--batch N] [--waitaof] [--flood] [--rate N] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
 	}
 	open := map[string]func(options, int) (Queue, error){
 		"nats": openNats, "core": openSubject, "amqp": openAmqp, "xadd": openWriter, "xreadgroup": openGroup,
@@ -47,7 +49,11 @@ func main() {
 	if open == nil {
 		fail("no peer " + os.Args[1])
 	}
-	report, err := measure(parse(os.Args[2:]), open)
+	o, run := parse(os.Args[2:]), measure
+	if o.flood {
+		run = flood
+	}
+	report, err := run(o, open)
 	if err != nil {
 		fail(err.Error())
 	}
@@ -61,10 +67,11 @@ func parse(arguments []string) options {
 	size, replicas := flags.Int("size", 1024, ""), flags.Int("replicas", 3, "")
 	seconds, warmUp := flags.Int("seconds", 10, ""), flags.Int("warm-up", 1, "")
 	batch, waitAOF := flags.Int("batch", 1, ""), flags.Bool("waitaof", false, "")
+	flood, rate := flags.Bool("flood", false, ""), flags.Int("rate", 0, "")
 	flags.Parse(arguments)
 	o := options{urls: strings.Split(*urls, ","), window: *window, queues: min(*queues, *window), size: *size, replicas: *replicas}
 	o.seconds, o.warmUp = time.Duration(*seconds)*time.Second, time.Duration(*warmUp)*time.Second
-	o.batch, o.waitAOF = *batch, *waitAOF
+	o.batch, o.waitAOF, o.flood, o.rate = *batch, *waitAOF, *flood, *rate
 	if *pids != "" {
 		o.pids = strings.Split(*pids, ",")
 	}
@@ -83,15 +90,20 @@ type sent struct {
 }
 
 // worker keeps one queue's share of the window full from `begin` to `end` and gives the latencies confirmed between.
-func worker(queue Queue, share int, body []byte, begin, end time.Time) ([]time.Duration, error) {
+// With a rate, a latency runs from the moment when its message is due, and counts if that is between the two.
+func worker(queue Queue, share, rate int, body []byte, begin, end time.Time) ([]time.Duration, error) {
 	onTheWay := make(chan sent, share)
 	failure := make(chan error, 1)
 	slots := make(chan struct{}, share)
 	go func() {
 		defer close(onTheWay)
-		for time.Now().Before(end) {
+		for due := time.Now(); time.Now().Before(end); {
 			slots <- struct{}{}
 			at := time.Now()
+			if rate > 0 {
+				time.Sleep(time.Until(due))
+				at, due = due, due.Add(time.Second/time.Duration(rate))
+			}
 			confirmation, err := queue.Publish(body)
 			if err != nil {
 				failure <- err
@@ -106,7 +118,11 @@ func worker(queue Queue, share int, body []byte, begin, end time.Time) ([]time.D
 			return nil, err
 		}
 		now := time.Now()
-		if now.After(begin) && now.Before(end) {
+		counted := now
+		if rate > 0 {
+			counted = message.at
+		}
+		if counted.After(begin) && counted.Before(end) {
 			latencies = append(latencies, now.Sub(message.at))
 		}
 		<-slots
@@ -144,7 +160,7 @@ func measure(o options, open func(options, int) (Queue, error)) (map[string]any,
 			share++
 		}
 		go func() {
-			latencies, err := worker(queue, share, body, begin, end)
+			latencies, err := worker(queue, share, o.rate, body, begin, end)
 			outcomes <- outcome{latencies, err}
 		}()
 	}
