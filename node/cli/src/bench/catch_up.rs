@@ -55,7 +55,7 @@ pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Resu
     Ok(Report { bench: "catch-up", settings, special, retries, intervals, ..Report::default() })
 }
 
-/// Returns the result, and the measurements taken during the reads.
+/// Returns the result, and each second before and during the reads: one stall can decide a p99, and they show it.
 async fn measure(
     load: &Load,
     target: &Target,
@@ -68,13 +68,15 @@ async fn measure(
         sleep(Duration::from_secs(load.pace.seconds)).await;
         Ok(())
     };
-    let (before, _) = phase(target, meter, undisturbed).await?;
+    let (before, mut intervals) = phase(target, meter, undisturbed).await?;
     let started = Instant::now();
     let read = Arc::new(Meter::default());
     read.start();
-    let (meanwhile, intervals) = phase(target, meter, elsewhere(load, target, topics, ends, &read)).await?;
+    let (meanwhile, later) = phase(target, meter, elsewhere(load, target, topics, ends, &read)).await?;
     let took = started.elapsed().as_secs_f64();
     let read_bytes = read.stop().0.bytes;
+    let reads_began_s = load.pace.seconds as f64;
+    intervals.extend(later.into_iter().map(|each| Interval { at_s: round(reads_began_s + each.at_s), ..each }));
     let catch_up = CatchUp {
         read_bytes,
         took_s: round(took),
