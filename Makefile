@@ -122,7 +122,7 @@ bench-rules: build
 	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
 # Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/performance.md.
-# Takes over an hour. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
+# Takes hours. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
 bench-peers: build
 	@deploy/bootstrap peers
 	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)

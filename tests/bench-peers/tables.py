@@ -11,6 +11,7 @@ from clients import Report
 from programs import ROOT
 
 PAGE = ROOT / "docs" / "performance.md"
+END = "<!-- end -->"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
            ("cpu_us", "CPU µs/record", 2), ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0),
@@ -148,7 +149,13 @@ def has_mark(table: str) -> bool:
     return mark(table) in PAGE.read_text(encoding="utf-8")
 
 
-def replace(table: str, text: str) -> None:
+def read(table: str) -> list[list[str]]:
+    """The cells of each line of a table of the page."""
+    text = PAGE.read_text(encoding="utf-8").partition(mark(table))[2].partition(END)[0]
+    return [line[2:-2].split(" | ") for line in text.splitlines() if line.startswith("|")]
+
+
+def replace(table: str, text: str, page: Path = PAGE) -> None:
     """Puts a table between its marks."""
-    head, rest = PAGE.read_text(encoding="utf-8").split(mark(table), 1)
-    PAGE.write_text(head + mark(table) + text + rest[rest.index("<!-- end -->"):], encoding="utf-8")
+    head, rest = page.read_text(encoding="utf-8").split(mark(table), 1)
+    page.write_text(head + mark(table) + text + rest[rest.index(END):], encoding="utf-8")
