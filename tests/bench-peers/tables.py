@@ -11,6 +11,7 @@ from clients import Report
 from programs import ROOT
 
 PAGE = ROOT / "docs" / "performance.md"
+END = "<!-- end -->"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
            ("cpu_us", "CPU µs/record", 2), ("cpu_s_per_gb", "CPU s/GB", 1), ("rss_mib_sum", "RSS MiB", 0),
@@ -56,9 +57,12 @@ def ratio(ours: Report, theirs: Report, key: str) -> str:
 
 
 def cell(report: Report) -> str:
-    """Records a second; then the latencies and the CPU time of a record, if the load has them. Or a pause."""
+    """Records a second; then the latencies and the CPU time of a record, if the load has them. Or a pause, or waits."""
     if "pause_ms" in report:
         return f"pause of {number(report, 'pause_ms', 0)} ms"
+    if "slowdown" in report:
+        flood = f", {rounded(report['mb_per_s'])} MB/s" if "mb_per_s" in report else ""
+        return f"{rounded(report['p50_ms'])}/{rounded(report['p99_ms'])}, {rounded(report['slowdown'])}x{flood}"
     text = number(report, "records_per_s", 0)
     if "p50_ms" in report:
         text += f" ({rounded(report['p50_ms'])}/{rounded(report['p99_ms'])})"
@@ -95,6 +99,11 @@ def side_by_side(results: Results) -> str:
         headings.append("ratio")
         columns.append([*(ratio(*reports.values(), "records_per_s") for reports in medians), "", ""])
     return grid(headings, [list(row) for row in zip(labels, *columns)])
+
+
+def only_cells(results: Results) -> str:
+    rows = [[load, *map(cell, reports.values())] for load, reports in results.medians().items()]
+    return grid(["load", *results.versions], rows)
 
 
 def against(results: Results) -> str:
@@ -140,7 +149,13 @@ def has_mark(table: str) -> bool:
     return mark(table) in PAGE.read_text(encoding="utf-8")
 
 
-def replace(table: str, text: str) -> None:
+def read(table: str) -> list[list[str]]:
+    """The cells of each line of a table of the page."""
+    text = PAGE.read_text(encoding="utf-8").partition(mark(table))[2].partition(END)[0]
+    return [line[2:-2].split(" | ") for line in text.splitlines() if line.startswith("|")]
+
+
+def replace(table: str, text: str, page: Path = PAGE) -> None:
     """Puts a table between its marks."""
-    head, rest = PAGE.read_text(encoding="utf-8").split(mark(table), 1)
-    PAGE.write_text(head + mark(table) + text + rest[rest.index("<!-- end -->"):], encoding="utf-8")
+    head, rest = page.read_text(encoding="utf-8").split(mark(table), 1)
+    page.write_text(head + mark(table) + text + rest[rest.index(END):], encoding="utf-8")
