@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use storage::{Reader, Writer};
 use tokio::time::Instant;
 
+use crate::fairness::LogWatch;
 use crate::gate::Gate;
 use crate::group::Host;
 use crate::log_store::{LogStore, failed, settled};
@@ -174,7 +175,8 @@ impl RaftGroups {
             if let Some(reason) = verdict {
                 return Err(Error::Quarantined { group, reason });
             }
-            let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?;
+            let watch = (kind == Kind::Partition).then(|| LogWatch::new(options.fairness.clone(), group));
+            let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?.watched(watch);
             let machine = StateMachine::open(group, kind, writer.clone(), reader.clone(), options.effects.clone())
                 .map_err(quarantined)?;
             let published = machine.published();

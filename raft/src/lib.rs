@@ -11,6 +11,7 @@ mod deadlines;
 mod derived;
 mod digests;
 mod error;
+mod fairness;
 mod gate;
 mod group;
 mod groups;
@@ -49,6 +50,7 @@ pub use change::{Goal, Step};
 pub use deadlines::DeadlineTimes;
 pub use digests::StateDigest;
 pub use error::{Error, ProposeError};
+pub use fairness::Fairness;
 pub use group::{Group, Proposed};
 pub use groups::RaftGroups;
 pub use owner::owner;
@@ -85,4 +87,6 @@ pub struct Options {
     /// After a clean shutdown, the terms that this node's partition leaders may resume without an election. `None`
     /// after a crash.
     pub resumes: Option<Terms>,
+    /// Is told of the writes to partitions.
+    pub fairness: Arc<Fairness>,
 }

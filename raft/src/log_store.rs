@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use storage::{Closed, Done, Reader, Row, RowKind, Writer, codec};
 use tokio::sync::oneshot;
 
+use crate::fairness::LogWatch;
 use crate::settings::FRAME_BYTES;
 use crate::types::{
     Ballot, Entry, EntryPayload, LogId, Membership, Position, SMALL_BYTES_MAX, TypeConfig, Vote, from_stored, invalid,
@@ -31,6 +32,7 @@ pub(crate) struct LogStore {
     writer: Writer,
     reader: Reader,
     marks: Arc<Mutex<Marks>>,
+    watch: Option<LogWatch>,
 }
 
 /// The small rows of the group, as last written.
@@ -99,7 +101,11 @@ impl LogStore {
             committed: committed.map(LogId::from),
             purged: purged.map(LogId::from),
         };
-        Ok(LogStore { group, writer, reader, marks: Arc::new(Mutex::new(marks)) })
+        Ok(LogStore { group, writer, reader, marks: Arc::new(Mutex::new(marks)), watch: None })
+    }
+
+    pub(crate) fn watched(self, watch: Option<LogWatch>) -> Self {
+        Self { watch, ..self }
     }
 
     fn marks(&self) -> Marks {
@@ -270,8 +276,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries = entries.into_iter().map(to_stored).collect();
-        let done: Done = Box::new(move |result| callback.io_completed(result.map_err(|why| closed(&why))));
+        let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
+        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+        let note_durable = self.watch.as_mut().and_then(|watch| watch.begin(bytes));
+        let done: Done = Box::new(move |result| {
+            if let Some(note_durable) = note_durable {
+                note_durable();
+            }
+            callback.io_completed(result.map_err(|why| closed(&why)));
+        });
         let taken = self.writer.append(self.group, entries, done);
         taken.then_some(()).ok_or_else(|| io::Error::other("the store took no entries"))
     }

@@ -63,6 +63,8 @@ pub struct Base {
     pub(crate) reader: storage::Reader,
     /// Limits the bytes of appends in flight.
     pub(crate) budget: Arc<AppendBudget>,
+    /// Says when connections with bulk give way.
+    pub(crate) fairness: Arc<raft::Fairness>,
     /// The controller's image.
     pub(crate) image: watch::Receiver<Arc<Image>>,
     /// Whether this node belongs to a cluster.

@@ -4,8 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use raft::Fairness;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::base::{SharedBytes, SharedPool};
 
@@ -13,6 +16,10 @@ use crate::base::{SharedBytes, SharedPool};
 const SMALL_BYTES: usize = 64 << 10;
 /// One permit stands for this many bytes, so that any budget fits the semaphore's u32 requests.
 pub const UNIT_BYTES: usize = 1 << 10;
+/// A connection with more in flight sends bulk. Beside quiet logs it is read in turns of this size, or of one frame.
+const TURN_BYTES: usize = 512 << 10;
+/// The longest wait for a turn. Requests that take longer wait for something else, such as a quorum.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The node's budgets. Cheap to clone.
 #[derive(Clone)]
@@ -26,6 +33,7 @@ pub struct Budget {
     /// The number of clients that hold a `FairShare`.
     behind: Arc<AtomicUsize>,
     pushes: Arc<SharedPool>,
+    fairness: Arc<Fairness>,
 }
 
 /// The limit of a client that is behind with messages that cannot wait for budget. It shrinks as others fall behind.
@@ -45,7 +53,13 @@ impl Budget {
     /// `bytes` are divided: one quarter for small requests, one for responses of Fetch, half for large requests.
     pub fn new(bytes: usize) -> Self {
         let [small, large, fetch, whole] = [bytes / 4, bytes / 2, bytes / 4, UNIT_BYTES].map(Share::new);
-        Self { small, large, fetch, whole, bytes, behind: Arc::default(), pushes: Arc::new(SharedPool::new(bytes)) }
+        let pushes = Arc::new(SharedPool::new(bytes));
+        Self { small, large, fetch, whole, bytes, behind: Arc::default(), pushes, fairness: Arc::default() }
+    }
+
+    /// Makes connections with bulk give way when `fairness` says so.
+    pub(crate) fn fair_by(self, fairness: Arc<Fairness>) -> Self {
+        Self { fairness, ..self }
     }
 
     /// Keeps a large message once for all clients that it is pushed to.
@@ -71,8 +85,8 @@ impl Budget {
 
     /// The allowance of one connection, whose requests are answered in order.
     pub fn connection(&self) -> ConnectionBudget {
-        let own = |share: &Share| Own { share: share.clone(), held: Arc::default() };
-        ConnectionBudget { small: own(&self.small), large: own(&self.large) }
+        let own = |share: &Share| Own { share: share.clone(), held: Arc::default(), turn: AtomicUsize::new(0) };
+        ConnectionBudget { small: own(&self.small), large: own(&self.large), fairness: self.fairness.clone() }
     }
 
     /// Takes budget for up to `bytes` of fetched records: a fraction of the free budget at once, or else waits for
@@ -106,6 +120,7 @@ const FETCH_LITTLE_BYTES: usize = 64 << 10;
 pub struct ConnectionBudget {
     small: Own,
     large: Own,
+    fairness: Arc<Fairness>,
 }
 
 /// Room for one request of a connection, given back on drop.
@@ -118,6 +133,8 @@ pub struct RequestPermit {
 struct Own {
     share: Share,
     held: Arc<Holder>,
+    /// The units of this turn that were in flight when the last frame was taken.
+    turn: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -130,7 +147,14 @@ impl ConnectionBudget {
     /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
     /// frame is always allowed. Only one caller may wait at a time.
     pub async fn frame(&self, bytes: usize) -> RequestPermit {
-        let Own { share, held } = self.own(bytes);
+        let Own { share, held, turn } = self.own(bytes);
+        if turn.load(Relaxed) + units(bytes) > units(TURN_BYTES) {
+            if self.fairness.rest_until().is_some() {
+                let _goes_on_anyway = timeout(TURN_WAIT_MAX, self.give_way(held)).await;
+            }
+            turn.store(0, Relaxed);
+        }
+
         while held.units.load(Relaxed) > share.permits.available_permits() / PARTS {
             held.released.notified().await;
         }
@@ -139,10 +163,21 @@ impl ConnectionBudget {
 
     /// Waits for budget for a frame of a connection that must read on before it can give anything back.
     pub async fn frame_beyond_part(&self, bytes: usize) -> RequestPermit {
-        let Own { share, held } = self.own(bytes);
+        let Own { share, held, turn } = self.own(bytes);
         let taken = share.take(bytes).await;
-        held.units.fetch_add(taken.0.num_permits(), Relaxed);
+        let before = held.units.fetch_add(taken.0.num_permits(), Relaxed);
+        turn.store(turn.load(Relaxed).min(before) + taken.0.num_permits(), Relaxed);
         RequestPermit { taken, by: held.clone() }
+    }
+
+    /// Waits until most of the turn is answered, and then for the rest that leaves the store to quiet logs.
+    async fn give_way(&self, held: &Holder) {
+        while held.units.load(Relaxed) > units(TURN_BYTES) / PARTS {
+            held.released.notified().await;
+        }
+        if let Some(until) = self.fairness.rest_until().filter(|until| *until > Instant::now()) {
+            sleep_until(until).await;
+        }
     }
 
     fn own(&self, bytes: usize) -> &Own {
@@ -204,9 +239,11 @@ fn units(bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
     use std::task::Poll;
 
     use futures::FutureExt;
+    use model::GroupId;
     use tokio::task::unconstrained;
 
     use super::*;
@@ -246,6 +283,52 @@ mod tests {
         assert!(futures::poll!(&mut next).is_pending());
         held[0].clear();
         let _next = next.await;
+    }
+
+    /// A budget of a node that has just taken 10 ms for a large write, beside a quiet log.
+    fn beside_a_quiet_log() -> (Budget, Instant) {
+        let fairness = Arc::new(Fairness::default());
+        fairness.note_quiet(GroupId(1));
+        fairness.note_large(GroupId(2), Instant::now() - Duration::from_millis(10));
+        let rest_until = fairness.rest_until().expect("a rest");
+        (Budget::new(64 << 20).fair_by(fairness), rest_until)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bulk_takes_turns_only_beside_a_quiet_log() {
+        let turn = |connection| std::iter::from_fn(|| at_once(connection, 16 << 10)).collect::<Vec<_>>();
+        let alone = Budget::new(64 << 20).connection();
+        assert!(turn(&alone).len() > 100);
+
+        let (budget, rest_until) = beside_a_quiet_log();
+        let flood = budget.connection();
+        let held = turn(&flood);
+        assert_eq!(held.len(), 32);
+        drop(held);
+        assert!(at_once(&flood, 16 << 10).is_none(), "a wait that is given up does not skip the rest");
+        let _next = flood.frame(16 << 10).await;
+        assert_eq!(Instant::now(), rest_until);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_little_in_flight_never_gives_way() {
+        let connection = beside_a_quiet_log().0.connection();
+        let mut held = VecDeque::new();
+        for _ in 0..1_000 {
+            held.push_front(at_once(&connection, 16 << 10).expect("no wait"));
+            held.truncate(30);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_without_answers_delay_each_turn_and_not_each_frame() {
+        let connection = beside_a_quiet_log().0.connection();
+        let began = Instant::now();
+        let mut held = Vec::new();
+        for _ in 0..3 * 32 {
+            held.push(connection.frame(16 << 10).await);
+        }
+        assert_eq!(began.elapsed(), 2 * TURN_WAIT_MAX);
     }
 
     #[tokio::test]

@@ -100,6 +100,7 @@ pub(super) fn build_rooms(
         resumes,
         ..raft::Options::default()
     };
+    let fairness = options.fairness.clone();
     let context = Arc::new(Context {
         node,
         store: peers.directory().store(),
@@ -126,6 +127,7 @@ pub(super) fn build_rooms(
         peers: peers.clone(),
         reader,
         budget: context.budget.clone(),
+        fairness,
         image: context.image.subscribe(),
         membership: membership.subscribe(),
         conditions: Default::default(),
