@@ -1,6 +1,7 @@
 //! One rate that connections share: it allows a burst and any debt, and deals out turns while it is in debt.
-//! Invariant: connections go on in the order in which they began to wait, and one that has gone holds nobody up.
-use std::collections::BTreeSet;
+//! Invariant: connections go on in the order in which they began to wait, and one that has gone, or has
+//! stopped asking, holds nobody up.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ pub(super) const BURST: Duration = Duration::from_secs(1);
 const HEAD_START: Duration = Duration::from_millis(10);
 /// The head starts that fit into a burst.
 const HEAD_STARTS_MAX: usize = (BURST.as_millis() / HEAD_START.as_millis()) as usize;
-/// How long a connection may take to use its turn.
+/// How long a connection may take to ask for its turn, and then to use it.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Meter {
@@ -26,15 +27,17 @@ pub struct Meter {
 
 struct State {
     pace: Pace,
-    /// The tickets of the connections that wait.
-    line: BTreeSet<u64>,
+    /// The tickets of the connections that wait, and when each lapses unless its connection asks again.
+    line: BTreeMap<u64, Instant>,
+    next_ticket: u64,
     /// The turns that were given since the meter was last charged. Each keeps its head start.
     unspent: usize,
 }
 
 impl Meter {
     pub(crate) fn new(thousandths: u64, burst: Duration) -> Self {
-        let state = State { pace: Pace::with_burst(thousandths, burst), line: BTreeSet::new(), unspent: 0 };
+        let state =
+            State { pace: Pace::with_burst(thousandths, burst), line: BTreeMap::new(), next_ticket: 0, unspent: 0 };
         Self { began: Instant::now(), state: Mutex::new(state) }
     }
 
@@ -92,21 +95,27 @@ impl Account {
 
     /// How long the connection must wait at least. It stands in line until the answer is zero.
     pub(super) fn delay(&mut self) -> Duration {
-        if self.turn_ends.is_some_and(|end| Instant::now() < end) {
+        let now = Instant::now();
+        if self.turn_ends.is_some_and(|end| now < end) {
             return Duration::ZERO;
         }
 
         let mut state = self.meter.state.lock();
-        let ticket = self.ticket.unwrap_or_else(|| state.line.last().map_or(0, |last| last + 1));
+        while state.line.first_key_value().is_some_and(|(_, lapses)| *lapses < now) {
+            state.line.pop_first();
+        }
+
+        let ticket = self.ticket.unwrap_or(state.next_ticket);
         let ahead = (state.unspent + state.line.range(..ticket).take(HEAD_STARTS_MAX).count()).min(HEAD_STARTS_MAX);
         let delay = state.pace.until_saved(self.meter.now_ms(), HEAD_START * ahead as u32);
         if !delay.is_zero() {
-            state.line.insert(ticket);
+            state.line.insert(ticket, now + delay + TURN_TIMEOUT);
+            state.next_ticket = state.next_ticket.max(ticket + 1);
             self.ticket = Some(ticket);
         } else if self.ticket.take().is_some() {
             state.line.remove(&ticket);
             state.unspent += 1;
-            self.turn_ends = Some(Instant::now() + TURN_TIMEOUT);
+            self.turn_ends = Some(now + TURN_TIMEOUT);
         }
         delay
     }

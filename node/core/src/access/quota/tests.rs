@@ -64,6 +64,20 @@ async fn many_connections_share_the_rate_in_turns_beside_idle_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn connections_that_have_stopped_asking_leave_the_burst_to_others() {
+    let meters = Arc::<Meters>::default();
+    limit_ann(&meters, Some(1_000.0));
+    let active = connect(&meters, "ann", "");
+    active.spend(Produce, 2_000);
+    let idle = Vec::from_iter((0..100).map(|_| connect(&meters, "ann", "")));
+    assert!(idle.iter().all(|throttle| !throttle.debt(Produce).is_zero()));
+
+    sleep(4 * SECOND).await;
+    active.spend(Produce, 900);
+    assert_eq!(active.debt(Produce), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_debt_outlives_its_connection_and_follows_the_quota_at_once() {
     let meters = Arc::<Meters>::default();
     limit_ann(&meters, Some(1.0));
