@@ -59,7 +59,7 @@ impl PendingTopics {
         Self { node: NODE.meter(), names: Mutex::default(), arrived: Notify::new() }
     }
 
-    fn request(&self, topic: &str, connection: &Meter, throttle: &Throttle) -> AutoCreation {
+    fn request(&self, topic: &str, partitions: usize, connection: &Meter, throttle: &Throttle) -> AutoCreation {
         let mut names = self.names.lock();
         if names.waiting.contains(topic) || names.under_way.contains(topic) {
             return AutoCreation::Pending;
@@ -72,7 +72,7 @@ impl PendingTopics {
         if must_wait || !take(connection) || !take(&self.node) {
             return AutoCreation::Later;
         }
-        throttle.spend(Rate::Mutate, 1);
+        throttle.spend(Rate::Mutate, partitions);
         names.waiting.insert(topic.to_owned());
         drop(names);
         self.arrived.notify_one();
@@ -112,7 +112,8 @@ impl Cluster {
         if self.router.replicas() >= self.config.limits.partitions_max {
             return AutoCreation::Refused;
         }
-        self.0.pending_topics.request(topic, meter, &self.access().throttle_of(caller))
+        let partitions = usize::try_from(self.image().default_partitions()).unwrap_or(1);
+        self.0.pending_topics.request(topic, partitions, meter, &self.access().throttle_of(caller))
     }
 
     /// Limits the topics that one connection creates by using them.
@@ -177,7 +178,7 @@ mod tests {
     async fn ten_thousand_names_are_bounded() {
         let pending_topics = PendingTopics::new();
         let meter = CONNECTION.meter();
-        let request = |topic: &str| pending_topics.request(topic, &meter, &Throttle::default());
+        let request = |topic: &str| pending_topics.request(topic, 1, &meter, &Throttle::default());
         let requested: Vec<_> = (0..10_000).map(|name| request(&format!("t{name}"))).collect();
         let pending = requested.iter().filter(|request| **request == AutoCreation::Pending).count();
         assert_eq!(pending, 100);

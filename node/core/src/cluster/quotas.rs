@@ -60,18 +60,22 @@ impl Cluster {
         caller: &Caller,
         command: Permit<Run, Command>,
     ) -> Result<controller::Reply, Error> {
-        if !is_mutation(&self.image(), &command) {
+        let throttle = self.access().throttle_of(caller);
+        if throttle.rate(Rate::Mutate).is_none() || !is_mutation(&self.image(), &command) {
             return self.control(command).await;
         }
-        let throttle = self.access().throttle_of(caller);
         throttle.mutate().await;
 
-        // What is refused costs no partitions, however many it names.
-        let topics = topics_of(&command);
-        let before = partitions(&self.image(), &topics);
-        let reply = self.control(command).await;
-        throttle.spend(Rate::Mutate, partitions(&self.image(), &topics).abs_diff(before).saturating_sub(1));
-        reply
+        // Only the partitions that come or go count, also if the caller stops waiting for them.
+        let cluster = self.clone();
+        let counted = tokio::spawn(async move {
+            let topics = topics_of(&command);
+            let before = partitions(&cluster.image(), &topics);
+            let reply = cluster.control(command).await;
+            throttle.spend(Rate::Mutate, partitions(&cluster.image(), &topics).abs_diff(before).saturating_sub(1));
+            reply
+        });
+        counted.await.unwrap_or(Err(Error::Timeout))
     }
 }
 

@@ -1,15 +1,16 @@
 //! Limits and the rate of mutations through the entries of their rooms, on one real node in paused time.
 use std::time::Duration;
 
+use futures::FutureExt;
 use model::TopicId;
-use model::controller::NewTopic;
 use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::topology::QueueSpec;
+use model::controller::{Command, CreateTopics, NewTopic};
 use storage::engine::sim::SimDisk;
 use tokio::time::Instant;
 
 use super::tests::{serving, settle};
-use crate::access::{Caller, Principal};
+use crate::access::{Caller, Permit, Principal, Rate};
 use crate::cluster::LimitReached;
 use crate::metrics::ListenerLabel;
 use crate::rooms::Rooms;
@@ -66,4 +67,21 @@ async fn each_partition_counts_and_declaring_what_exists_costs_nothing() {
     rooms.cluster.create_topic(&ann, topic(3), false).await.unwrap();
     assert!(declare("known").await < Duration::from_secs(5));
     assert!((25..=31).contains(&declare("new").await.as_secs()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_count_also_if_their_client_does_not_wait_for_them() {
+    let node = serving(SimDisk::new(1)).await;
+    let (rooms, ann, bob) = (node.rooms(), user("ann"), user("bob"));
+    for name in ["ann", "bob"] {
+        set(rooms, QuotaEntity::of_user(name), "controller_mutation_rate", 0.001).await;
+    }
+
+    let topics = vec![NewTopic { partitions: 3, ..NewTopic::named("wide", TopicId([9; 16])) }];
+    let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
+    assert!(rooms.cluster.control_for(&ann, Permit::node(create)).now_or_never().is_none());
+    rooms.cluster.auto_create(&bob, "used", &rooms.cluster.auto_create_meter());
+    settle().await;
+    let owed = |caller: &Caller| rooms.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);
+    assert_eq!([owed(&ann), owed(&bob)], [3, 4]);
 }
