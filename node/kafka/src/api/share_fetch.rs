@@ -140,6 +140,10 @@ async fn acquire(
             () = fetch.wait() => {}
             () = sleep_until(deadline) => return None,
         }
+        // Waiting for the quota here would keep the member's turn, and its records, from the other members.
+        if !call.client.throttle.debt(Rate::Consume).is_zero() {
+            return None;
+        }
     }
 }
 

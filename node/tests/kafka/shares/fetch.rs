@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use node::access::{Caller, Principal, Rate};
 use tokio::time::Instant;
 use wire::kafka::batch::read_batches;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
@@ -218,4 +219,20 @@ async fn a_throttled_member_acknowledges_at_once_and_acquires_nothing() {
 
     alter(&mut queue.admin, "user consumer_byte_rate").await;
     assert_eq!(ann.take().await, delivered(1..2, 1), "waiting has used up no delivery");
+}
+
+#[tokio::test]
+async fn a_waiting_member_that_falls_into_debt_gives_up_its_turn() {
+    let mut queue = Queue::start(1, &[EARLIEST]).await;
+    let mut ann = queue.join("ann").await;
+    assert!(ann.poll().await.is_empty());
+    let request = ShareFetchRequest { max_wait_ms: 60_000, ..ann.request() };
+    ann.client.send(2, &request).await;
+
+    alter(&mut queue.admin, "user consumer_byte_rate=1").await;
+    let same_user = Caller::owner().as_principal(Principal::Anonymous);
+    queue.node.rooms().access.throttle_of(&same_user).spend(Rate::Consume, 1_000);
+    queue.write(0, 1).await;
+    let (_, throttled) = ann.client.receive::<ShareFetchResponse>(2).await;
+    assert_eq!((acquired(&throttled), throttled.throttle_time_ms), (Vec::new(), 1_000));
 }
