@@ -210,8 +210,9 @@ async fn read_requests(
                 let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
                 let key = &head[LENGTH_BYTES..];
                 if key == (ApiKey::Produce as i16).to_be_bytes() {
-                    login.begin_visit()?;
-                    throttle::before_produce(&client.throttle, [key, reader.buffer()]).await?;
+                    let begun = [key, reader.buffer()];
+                    login.begin_visit(begun)?;
+                    throttle::before_produce(&client.throttle, begun).await?;
                 }
                 let held = allowance.frame(bytes).await;
                 Some((read_frame(&mut reader, key, bytes).await?, Some(held)))
@@ -222,7 +223,7 @@ async fn read_requests(
         let read_at = Instant::now();
         let bytes = LENGTH_BYTES + frame.len();
         let request = login.take(frame).await?;
-        // Not sooner, since the first request names the client id, and with it the meter.
+        // Not sooner, or a length without its bytes would make a debt for all that share the meter.
         if request.api() == ApiKey::Produce {
             client.throttle.spend(Rate::Produce, bytes);
         }

@@ -9,6 +9,7 @@ use model::controller::security::Algorithm;
 use node_core::access::{Access, AccessError, Caller, InsecureClientGuard, PasswordSource, Principal, ScramExchange};
 use node_core::cluster::RegisteredConnection;
 use tokio::time::Instant;
+use wire::kafka::frame::parse_request;
 use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use wire::kafka::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use wire::kafka::{ApiKey, ErrorCode, Str};
@@ -134,12 +135,8 @@ impl Login {
         }
 
         let request = table::read(&self.shared, &self.client, &self.caller, frame)?;
-        if !self.is_named
-            && let Request::Served(_, call, _) = &request
-            && !call.client_id.as_str().is_empty()
-        {
-            self.registered.set_name(call.client_id.as_str());
-            self.is_named = true;
+        if let Request::Served(_, call, _) = &request {
+            self.note_name(call.client_id.as_str());
         }
 
         if is_greeting(request.api()) {
@@ -158,9 +155,22 @@ impl Login {
         }
     }
 
-    /// Puts the quotas of a client without a login in force, which its first request may have to wait for.
-    pub(super) fn begin_visit(&mut self) -> Result<(), Error> {
-        if self.visit.is_none() { self.let_pass() } else { Ok(()) }
+    /// Puts the quotas of the user and the client id in force for a first request, of which the parts `begun` are read.
+    pub(super) fn begin_visit(&mut self, begun: [&[u8]; 2]) -> Result<(), Error> {
+        if self.visit.is_some() {
+            return Ok(());
+        }
+        if let Ok(request) = parse_request(begun.concat().into()) {
+            self.note_name(request.client_id.unwrap_or_default().as_str());
+        }
+        self.let_pass()
+    }
+
+    fn note_name(&mut self, client_id: &str) {
+        if !self.is_named && !client_id.is_empty() {
+            self.registered.set_name(client_id);
+            self.is_named = true;
+        }
     }
 
     fn let_pass(&mut self) -> Result<(), Error> {

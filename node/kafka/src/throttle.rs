@@ -1,5 +1,5 @@
 //! How a quota slows a Kafka client: a Produce stays unread, a fetch gets no records, and responses say for how long.
-//! Invariant: no wait holds memory of the budget. Never delays another request, such as a heartbeat, by itself.
+//! Invariant: no wait holds memory for records. Never delays another request, such as a heartbeat, by itself.
 use std::time::Duration;
 
 use bytes::Buf;
@@ -12,11 +12,13 @@ use super::answer::Error;
 use super::response::Response;
 
 /// The longest pause that a response asks for. A client that pauses (KIP-219) cannot learn that its quota has changed.
-/// Java extends the timeouts of its produces by the pause, so a producer's is longer.
-const WRITE_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A producer's covers Java's default timeout, since Java extends the timeouts of its pending produces by the pause.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(30);
 const READ_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// By then clients have given up a request and its connection, whose end cannot be seen behind unread bytes.
-const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The bounds of a Produce's wait. A client's end cannot be seen behind unread bytes, so every wait has one; the
+/// longest is that of an idle connection.
+const UNREAD_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const UNREAD_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// A response's `throttle_time_ms`.
 pub(super) fn time_ms(throttle: &Throttle, rate: Rate) -> i32 {
@@ -27,26 +29,28 @@ pub(super) fn time_ms(throttle: &Throttle, rate: Rate) -> i32 {
 /// Waits until a Produce may be read. `begun` are the parts of its frame that have arrived.
 ///
 /// # Errors
-/// The client has waited too long. It sends the request again, so this never ends one without acks.
+/// The request's timeout has passed. Its client sends it again, so reading it later would write its records twice.
 pub(super) async fn before_produce(throttle: &Throttle, begun: [&[u8]; 2]) -> Result<(), Error> {
     if throttle.debt(Rate::Produce).is_zero() {
         return Ok(());
     }
-    while timeout(UNREAD_TIMEOUT, throttle.wait(Rate::Produce)).await.is_err() {
-        if asks_for_acks(begun.concat()) {
-            return Err(Error::Throttled);
-        }
-    }
-    Ok(())
+    let patience = timeout_of(begun.concat()).unwrap_or(UNREAD_TIMEOUT_MAX);
+    let patience = patience.clamp(UNREAD_TIMEOUT_MIN, UNREAD_TIMEOUT_MAX);
+    timeout(patience, throttle.wait(Rate::Produce)).await.map_err(|_| Error::Throttled)
 }
 
-/// False also if too little of the Produce has arrived to tell.
-fn asks_for_acks(begun: Vec<u8>) -> bool {
-    let Ok(request) = frame::parse_request(begun.into()) else { return false };
-    // A null transactional id, and `acks=0`.
-    let without: &[u8] =
-        if ApiKey::Produce.api().is_flexible(request.version) { &[0, 0, 0] } else { &[255, 255, 0, 0] };
-    request.body.iter().zip(without).any(|(sent, without)| sent != without)
+/// The timeout of a Produce that is `begun`. `None` with `acks=0`, which no client sends again, or if it is not there.
+fn timeout_of(begun: Vec<u8>) -> Option<Duration> {
+    let frame::Request { version, mut body, .. } = frame::parse_request(begun.into()).ok()?;
+    let transactional_id_bytes = if ApiKey::Produce.api().is_flexible(version) {
+        frame::take_varint(&mut body).ok()?.saturating_sub(1) as usize
+    } else {
+        usize::try_from(body.try_get_i16().ok()?).unwrap_or(0)
+    };
+    let mut rest = body.get(transactional_id_bytes..)?;
+    let acks = rest.try_get_i16().ok()?;
+    let timeout_ms = u64::try_from(rest.try_get_i32().ok()?).unwrap_or(0);
+    (acks != 0).then_some(Duration::from_millis(timeout_ms))
 }
 
 /// Waits until a Fetch may read, and tells whether it may. A client that has gone costs its quota nothing.
@@ -68,21 +72,24 @@ pub(super) fn counted(throttle: &Throttle, response: Response) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use wire::kafka::frame::LENGTH_BYTES;
+    use wire::kafka::Str;
     use wire::kafka::messages::{self, ProduceRequest};
 
     use super::*;
 
     #[test]
-    fn no_beginning_of_a_produce_without_acks_is_taken_for_one_with_acks() {
+    fn a_produce_shows_its_timeout_unless_it_has_no_acks() {
         for version in [3, 8, 9, 13] {
-            let frame = |acks| {
-                let request = ProduceRequest { acks, transactional_id: None, ..Default::default() };
-                messages::encode_request(version, 7, Some("app"), &request).unwrap().slice(LENGTH_BYTES..)
-            };
-            assert!(asks_for_acks(frame(-1).to_vec()) && asks_for_acks(frame(1).to_vec()), "v{version}");
-            let without = frame(0);
-            assert!((0..=without.len()).all(|end| !asks_for_acks(without[..end].to_vec())), "v{version}");
+            for (acks, id) in [(-1, Some("t".repeat(200))), (1, None), (0, None)] {
+                let transactional_id = id.map(Str::from);
+                let request = ProduceRequest { acks, transactional_id, timeout_ms: 7_000, ..Default::default() };
+                let sent = messages::encode_request(version, 7, Some("app"), &request).unwrap();
+                let shown = |end: usize| timeout_of(sent[frame::LENGTH_BYTES..end].to_vec());
+
+                let expected = (acks != 0).then_some(Duration::from_secs(7));
+                assert_eq!(shown(sent.len()), expected, "v{version}");
+                assert!((frame::LENGTH_BYTES..sent.len()).filter_map(shown).all(|it| Some(it) == expected));
+            }
         }
     }
 }

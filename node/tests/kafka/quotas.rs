@@ -99,22 +99,24 @@ async fn quotas_are_set_listed_and_refused_as_in_kafka() {
 }
 
 #[tokio::test]
-async fn a_produce_stays_unread_also_on_a_new_connection_and_without_acks() {
+async fn a_produce_stays_unread_on_a_new_connection_until_its_timeout_and_longer_without_acks() {
     let node = start().await;
     node.topic(TOPIC, 1).await;
     let mut admin = node.client().await;
-    alter(&mut admin, "user producer_byte_rate=1").await;
+    alter(&mut admin, "client-id=test producer_byte_rate=1").await;
     let one = |value| produce(TOPIC, 0, batch(&[value]));
     let first = admin.call(9, &one("a")).await;
-    assert_eq!((produced(&first).error_code, first.throttle_time_ms), (0, 10_000));
+    assert_eq!((produced(&first).error_code, first.throttle_time_ms), (0, 30_000));
 
     let mut late = node.client().await;
-    late.send(9, &ProduceRequest { acks: 0, ..one("b") }).await;
+    late.send(9, &ProduceRequest { acks: 0, timeout_ms: 1, ..one("b") }).await;
     late.send(9, &one("c")).await;
-    let waited = admin.call(12, &FetchRequest { max_wait_ms: 300, ..fetch(1) }).await;
-    assert_eq!(only(&waited).high_watermark, 1);
+    let mut hasty = node.client().await;
+    hasty.send(9, &ProduceRequest { timeout_ms: 1, ..one("never") }).await;
+    assert!(hasty.is_closed().await);
+    assert_eq!(only(&admin.call(12, &fetch(0)).await).high_watermark, 1);
 
-    alter(&mut admin, "user producer_byte_rate").await;
+    alter(&mut admin, "client-id=test producer_byte_rate").await;
     let (_, last) = late.receive::<ProduceResponse>(9).await;
     assert_eq!((produced(&last).base_offset, last.throttle_time_ms), (2, 0));
 }
@@ -154,7 +156,7 @@ async fn a_topic_over_the_rate_of_mutations_waits() {
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
     };
     let first = client.call(7, &create("a")).await;
-    assert_eq!((first.topics[0].error_code, first.throttle_time_ms), (0, 10_000));
+    assert_eq!((first.topics[0].error_code, first.throttle_time_ms), (0, 30_000));
 
     let request = create("b");
     let mut second = std::pin::pin!(client.call(7, &request));

@@ -148,7 +148,8 @@ fn skip_tagged_fields(frame: &mut Bytes) -> Result<()> {
     Ok(())
 }
 
-fn take_varint(frame: &mut Bytes) -> Result<u32> {
+/// An unsigned varint, as flexible versions write lengths.
+pub fn take_varint(frame: &mut Bytes) -> Result<u32> {
     let mut value = 0u64;
     for shift in [0, 7, 14, 21, 28] {
         if frame.is_empty() {
