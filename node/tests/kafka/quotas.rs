@@ -2,15 +2,18 @@
 //! A rate of 1 turns any request into a debt of minutes, which only removing the quota ends.
 use std::time::Duration;
 
+use futures::future::join_all;
 use model::controller::quotas::{QuotaChange, QuotaEntity};
 use node::access::Caller;
-use tokio::time::timeout;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 use wire::kafka::Str;
 use wire::kafka::messages::alter_client_quotas::request::{EntityData, EntryData, OpData};
 use wire::kafka::messages::create_topics::CreatableTopic;
 use wire::kafka::messages::describe_client_quotas::{self, ComponentData};
 use wire::kafka::messages::{
-    AlterClientQuotasRequest, CreateTopicsRequest, DescribeClientQuotasRequest, FetchRequest, MetadataRequest,
+    self, AlterClientQuotasRequest, CreateTopicsRequest, DescribeClientQuotasRequest, FetchRequest, MetadataRequest,
     ProduceRequest, ProduceResponse,
 };
 
@@ -185,4 +188,26 @@ async fn a_connection_beyond_its_users_limit_is_closed() {
     assert_eq!(logs_in().await, None);
     drop(first);
     until("the place of a closed connection", logs_in).await;
+}
+
+#[tokio::test]
+async fn connections_beyond_the_rate_of_their_address_wait_or_are_reset() {
+    let node = start().await;
+    let mut admin = node.client().await;
+    let request = messages::encode_request(1, 7, None, &MetadataRequest::default()).unwrap();
+    let ask = || async {
+        let mut stream = TcpStream::connect(node.kafka).await?;
+        stream.write_all(&request).await?;
+        stream.read_u8().await
+    };
+
+    alter(&mut admin, "ip=127.0.0.1 connection_creation_rate=1").await;
+    let began = Instant::now();
+    let answers = join_all((0..20).map(|_| ask())).await;
+    let errors = Vec::from_iter(answers.into_iter().filter_map(Result::err).map(|error| error.kind()));
+    assert!((1..=17).contains(&errors.len()) && !errors.contains(&std::io::ErrorKind::UnexpectedEof), "{errors:?}");
+    assert!(began.elapsed() >= Duration::from_millis(900), "two are served at once, and the third waits");
+
+    alter(&mut admin, "ip=127.0.0.1 connection_creation_rate").await;
+    assert!(join_all((0..20).map(|_| ask())).await.iter().all(Result::is_ok));
 }
