@@ -516,13 +516,22 @@ fn the_timeout_of_a_consumer_whose_answers_are_delayed_starts_anew_when_the_dela
 }
 
 #[test]
-fn a_message_that_a_paused_consumer_never_got_is_no_redelivery() {
-    let cursor = published(1);
-    let mut deliveries = Deliveries::new(0, &Arguments::default());
-    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
-    deliveries.deliver(&cursor, Now::default(), 1_000);
-    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 0), consumer(2, 1)]);
-    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 2, 0, false)]);
+fn a_message_that_a_paused_consumer_never_got_is_a_redelivery_only_if_it_may_be_out_of_order() {
+    let cursor = published(2);
+    for (others_credit, expected) in [(None, [(0, false), (1, false)]), (Some(2), [(1, false), (0, true)])] {
+        let mut deliveries = Deliveries::new(0, &Arguments::default());
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+        deliveries.deliver(&cursor, Now::default(), 1_000);
+        if let Some(credit) = others_credit {
+            sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, credit)]);
+            deliveries.deliver(&cursor, Now::default(), 1_000);
+        }
+
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 0)]);
+        sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, 2)]);
+        let left: Vec<_> = leaves(&mut deliveries, &cursor).iter().map(|one| (one.2, one.3)).collect();
+        assert_eq!(left, expected);
+    }
 }
 
 #[test]

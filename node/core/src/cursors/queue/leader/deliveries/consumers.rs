@@ -181,8 +181,10 @@ impl Deliveries {
         self.gateways.get(&from)?.consumers.get(&number).copied()
     }
 
-    /// Lowering the credit frees all unsent deliveries of the consumer. They do not count as seen.
+    /// Lowering the credit frees all unsent deliveries of the consumer. They count as seen only if there are other
+    /// consumers, which may have got later messages: first deliveries come in order.
     fn set_credit(&mut self, id: ConsumerId, credit: usize) {
+        let is_alone = self.consumers.len() == 1;
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let less = std::mem::replace(&mut consumer.credit, credit) > credit;
         self.dispatch.set_credit(id, credit);
@@ -198,7 +200,7 @@ impl Deliveries {
             } else if self.dispatch.holder(outgoing.offset) == Some(id) {
                 // The holder is checked because another consumer may have acknowledged the message meanwhile.
                 freed.push((outgoing.offset, outgoing.offset + 1));
-                if !outgoing.redelivered {
+                if is_alone && !outgoing.redelivered {
                     self.seen.remove(outgoing.offset, outgoing.offset + 1);
                 }
             }
