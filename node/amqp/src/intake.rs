@@ -39,25 +39,31 @@ impl Intake {
         input: &mut Input<R>,
         session: &Session,
     ) -> Result<Frame, input::Error> {
-        let frame = match self.waiting.take() {
-            Some(frame) => frame,
-            None => self.read(input, session).await?,
-        };
-        let rate = match (frame.kind, Method::id_of(&frame.payload)) {
-            (Kind::Method, Some(PUBLISH)) => Some(Rate::Produce),
-            (Kind::Method, Some(GET)) => Some(Rate::Consume),
-            _ => None,
-        };
-        if let Some(rate) = rate.filter(|rate| !session.throttle.debt(*rate).is_zero()) {
-            self.waiting = Some(frame.clone());
-            Box::pin(self.wait(rate, input, session)).await;
-            self.waiting = None;
-        }
+        loop {
+            let frame = match self.waiting.take() {
+                Some(frame) => frame,
+                None => self.read(input, session).await?,
+            };
+            let rate = match (frame.kind, Method::id_of(&frame.payload)) {
+                (Kind::Method, Some(PUBLISH)) => Some(Rate::Produce),
+                (Kind::Method, Some(GET)) => Some(Rate::Consume),
+                _ => None,
+            };
+            if let Some(rate) = rate.filter(|rate| !session.throttle.debt(*rate).is_zero()) {
+                self.waiting = Some(frame.clone());
+                let is_here = Box::pin(self.wait(rate, input, session)).await;
+                self.waiting = None;
+                // A message that is taken for nobody is lost, or uses up a delivery.
+                if !is_here && rate == Rate::Consume {
+                    continue;
+                }
+            }
 
-        if rate == Some(Rate::Produce) || matches!(frame.kind, Kind::Header | Kind::Body) {
-            session.throttle.spend(Rate::Produce, frame.payload.len() + frame::OVERHEAD_BYTES);
+            if rate == Some(Rate::Produce) || matches!(frame.kind, Kind::Header | Kind::Body) {
+                session.throttle.spend(Rate::Produce, frame.payload.len() + frame::OVERHEAD_BYTES);
+            }
+            return Ok(frame);
         }
-        Ok(frame)
     }
 
     async fn read<R: AsyncRead + Unpin>(
@@ -77,14 +83,14 @@ impl Intake {
         next_frame(input, &session.output).await
     }
 
-    /// Ends early if the client has gone: the little that was read ahead is then carried out, and stays as a debt.
-    async fn wait<R: AsyncRead + Unpin>(&mut self, rate: Rate, input: &mut Input<R>, session: &Session) {
+    /// Returns false if the client has gone: the publishes that were read ahead then pass, and stay as a debt.
+    async fn wait<R: AsyncRead + Unpin>(&mut self, rate: Rate, input: &mut Input<R>, session: &Session) -> bool {
         loop {
-            let is_long = session.throttle.debt(rate) > WAIT_STEP;
-            session.acknowledgers.set_delay(if is_long { AnswerDelay::Long } else { AnswerDelay::Short });
+            let debt = session.throttle.debt(rate);
+            session.acknowledgers.set_delay(if debt > WAIT_STEP { AnswerDelay::Long } else { AnswerDelay::Short });
             self.delayed_until = Some(Instant::now() + 2 * WAIT_STEP);
 
-            // Behind unread bytes, neither heartbeats nor a hang-up arrive. Only a write that fails shows the latter.
+            // Behind unread bytes, neither heartbeats nor a hang-up arrive.
             if input.is_full() {
                 input.lives();
             }
@@ -92,12 +98,13 @@ impl Intake {
                 biased;
                 () = session.throttle.wait(rate) => break,
                 () = sleep(WAIT_STEP) => if input.is_full() {
-                    session.output.buffer.put(frame::put_heartbeat);
+                    session.output.buffer.probe(debt, frame::put_heartbeat);
                 },
-                _gone = input.end() => return,
+                _gone = input.end() => return false,
             }
         }
         session.acknowledgers.set_delay(AnswerDelay::Short);
+        true
     }
 }
 

@@ -8,7 +8,7 @@ use node_core::listening::WriteBuffer;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Only a failing write shows that a client has gone while it is not read, so a long pause has PINGs.
+/// How often a pause looks for its client.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Quota {
@@ -50,14 +50,16 @@ impl Quota {
     pub async fn pause(&self, cursors: &Cursors, output: &WriteBuffer) -> bool {
         let Self { throttle, leases, is_paused } = self;
         is_paused.send_replace(true);
-        let mut probe_at = Instant::now() + PROBE_INTERVAL;
+        let began = Instant::now();
+        let mut probe_at = began + PROBE_INTERVAL;
         let is_here = loop {
             tokio::select! {
                 biased;
                 () = leases.due() => leases.renew(cursors).await,
                 () = throttle.wait(Rate::Produce) => break true,
                 () = sleep_until(probe_at) => {
-                    if !output.put(|bytes| bytes.extend_from_slice(b"PING\r\n")) {
+                    let wait = began.elapsed() + throttle.debt(Rate::Produce);
+                    if !output.probe(wait, |bytes| bytes.extend_from_slice(b"PING\r\n")) {
                         break false;
                     }
                     probe_at = Instant::now() + PROBE_INTERVAL;

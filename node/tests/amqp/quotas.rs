@@ -99,9 +99,8 @@ async fn a_consumer_without_prefetch_leaves_in_the_queue_what_its_rate_does_not_
 }
 
 #[tokio::test]
-async fn a_get_waits_before_it_takes() {
+async fn a_get_waits_before_it_takes_and_takes_nothing_for_a_client_that_has_gone() {
     let node = start().await;
-    let mut other = Frames::channel(&node).await;
     let mut client = Frames::channel(&node).await;
     client.declare("jobs", Table::default()).await;
     client.publish_to("jobs", b"first").await;
@@ -111,11 +110,17 @@ async fn a_get_waits_before_it_takes() {
     let get = basic::Get { queue: short("jobs"), no_ack: true };
     client.send(1, get.clone()).await;
     client.content(1).await;
-    client.send(1, get).await;
-    // The round trips give a get that does not wait the time to take.
-    for _ in 0..10 {
-        assert_eq!(ready(&mut other, "jobs").await, 1);
-    }
+    client.send(1, get.clone()).await;
+
+    let mut gone = Frames::channel(&node).await;
+    gone.send(1, get).await;
+    gone.publish_to("jobs", b"third").await;
+    drop(gone);
+    until("the second and the third", async || {
+        let mut other = Frames::channel(&node).await;
+        (ready(&mut other, "jobs").await == 2).then_some(())
+    })
+    .await;
     set_rate(&node, Rate::Consume, None).await;
     assert_eq!(client.content(1).await.1.body, "second");
 }

@@ -29,6 +29,8 @@ const SHARE_BYTES_MAX: usize = 32 << 20;
 const STEP_BYTES: usize = 256 << 10;
 /// The allocation of a larger write is not used again.
 const KEPT_BYTES: usize = 16 << 10;
+/// How long a throttled client that has gone may keep its place for one message.
+const UNPROBED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The shared ends of large pushes, each with its place among a client's own bytes.
 type Inserts = Vec<(usize, Arc<SharedBytes>)>;
@@ -173,6 +175,12 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             state.share = self.closes_beyond.as_ref().map(Budget::fair_share);
         }
         true
+    }
+
+    /// Looks for a client that a quota keeps unread for `wait`: only a failing write shows that it has gone. That write
+    /// also makes a closed socket discard what it has yet to send, so a short wait has none. Returns as [`Self::put`].
+    pub fn probe(&self, wait: Duration, encode: impl FnOnce(&mut B)) -> bool {
+        if wait > UNPROBED_WAIT_MAX { self.put(encode) } else { !self.state.lock().is_closed }
     }
 
     /// Whether the client gets anything more. It is cut off beyond its share.
@@ -416,6 +424,15 @@ mod tests {
         drop(gone);
         assert!(waits(reading.write_all(&mut sink(), pending, pending)).await);
         assert_eq!(budget.fair_share().bytes(), 4 << 20);
+    }
+
+    #[test]
+    fn only_a_long_wait_writes_to_find_its_client() {
+        let buffer: WriteBuffer = WriteBuffer::default();
+        assert!([1_u8, 60].into_iter().all(|s| buffer.probe(Duration::from_secs(s.into()), |bytes| bytes.push(s))));
+        assert_eq!(buffer.take_queued().0, [60]);
+        buffer.close();
+        assert!(!buffer.probe(Duration::ZERO, |_| {}));
     }
 
     #[tokio::test(start_paused = true)]
