@@ -1,6 +1,7 @@
 //! A connected client as its commands see it: who it is, which streams and groups it may use, and where replies go.
 //! Invariant: every command asks for its permits anew.
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use node_core::cursors::{Cursors, Handover, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
 use node_core::subjects::{ChannelSession, Subjects};
 use parking_lot::Mutex;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::{Instant, sleep_until};
 use wire::resp::{Protocol, Reply};
 
@@ -34,6 +35,10 @@ pub struct Client {
     pub channels: ChannelSession,
     /// Set when no further command will come.
     pub has_left: SetOnce<()>,
+    /// Set while the running command's reply counts against `consumer_byte_rate`.
+    pub is_reading: AtomicBool,
+    /// Told when the input has been full for so long that only a reply can show whether the client is still there.
+    pub stalled: Notify,
     /// Since when large requests of the client hold budget. They keep the time alive.
     holds_since: watch::Sender<Weak<Instant>>,
     /// Anonymous, or the user of the client's certificate.
@@ -59,6 +64,8 @@ impl Client {
             shared,
             via,
             has_left: SetOnce::new(),
+            is_reading: AtomicBool::new(false),
+            stalled: Notify::new(),
             holds_since: watch::Sender::default(),
             login: Mutex::new(Login { caller: at_first.clone(), visit: None }),
             at_first,
@@ -147,7 +154,10 @@ impl Client {
         if let Reply::Error(text) = &reply {
             self.shared.stats.note_error(text);
         }
-        self.output.put(&reply);
+        let bytes = self.output.put(&reply);
+        if self.is_reading.load(Ordering::Relaxed) && reply != Reply::NullArray {
+            self.throttle().spend(Rate::Consume, bytes);
+        }
         drop(reply);
         // A client that has yet to log in gets no budget.
         self.output.buffer.reserve((!self.is_stranger()).then_some(&self.shared.budget)).await;
@@ -169,12 +179,13 @@ impl Client {
     }
 
     /// Waits until the quota allows a read. As a blocked read does, the wait ends with the client, and gives way
-    /// to large requests behind it.
+    /// to large requests that were read before the quota was set.
     pub async fn wait_to_read(&self) -> std::result::Result<(), End> {
         tokio::select! {
             biased;
             () = self.throttle().wait(Rate::Consume) => Ok(()),
             _ = self.has_left.wait() => Err(End::Closed),
+            () = self.stalled.notified() => Ok(()),
             () = self.holds_too_long() => Ok(()),
         }
     }

@@ -87,8 +87,10 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         loop {
             let mut next = self.next().await;
             let is_last = next.is_err();
-            let renames = next.as_ref().is_ok_and(|next| self.metered(&next.request).is_some_and(quota::renames));
-            let answered = next.as_mut().ok().filter(|_| renames || self.login_until.is_some()).map(|received| {
+            let verb = next.as_ref().ok().and_then(|next| self.metered(&next.request));
+            let goes_alone =
+                self.login_until.is_some() || verb.is_some_and(|verb| quota::goes_alone(self.client, verb));
+            let answered = next.as_mut().ok().filter(|_| goes_alone).map(|received| {
                 let (turn, answered) = oneshot::channel();
                 received.hold.turn = Some(turn);
                 answered
@@ -121,6 +123,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
                 }
             }
             sleep(STALL).await;
+            self.client.stalled.notify_waiters();
         };
         tokio::select! {
             biased;
@@ -198,6 +201,10 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
 }
 
 impl Hold {
+    pub fn without_memory(self) -> Self {
+        Self { turn: self.turn, ..Self::default() }
+    }
+
     /// Requests that are begun could use up the budget and wait for each other, so one at a time may go beyond it.
     async fn step(&mut self, allowance: &ConnectionBudget, client: &Client) {
         if self.budget.is_empty() {

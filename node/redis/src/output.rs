@@ -3,7 +3,7 @@
 //! permits until the budget covers it or it is written; a command that waits for a permit keeps no entries.
 //! Messages of channels never wait, and never land inside a reply.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use node_core::base::SharedBytes;
@@ -31,7 +31,6 @@ pub struct Output {
     large_replies: Arc<Semaphore>,
     state: Mutex<State>,
     is_resp3: AtomicBool,
-    replied: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -48,7 +47,6 @@ impl Output {
             large_replies,
             state: Mutex::default(),
             is_resp3: AtomicBool::new(false),
-            replied: AtomicUsize::new(0),
         }
     }
 
@@ -86,20 +84,18 @@ impl Output {
     }
 
     /// The head of a reply that is sent piece by piece holds the messages back, until the pipeline ends the command.
-    pub fn put(&self, reply: &Reply) {
+    /// Returns the reply's bytes.
+    pub fn put(&self, reply: &Reply) -> usize {
         if matches!(reply, Reply::ArrayOf(_) | Reply::KeysOf(_)) {
             self.buffer.hold_pushes();
         }
+        let mut added = 0;
         self.buffer.put(|bytes| {
             let before = bytes.len();
             reply.put(bytes, self.protocol());
-            self.replied.fetch_add(bytes.len() - before, Ordering::Relaxed);
+            added = bytes.len() - before;
         });
-    }
-
-    /// The bytes of all replies so far, without the messages of channels.
-    pub fn replied(&self) -> usize {
-        self.replied.load(Ordering::Relaxed)
+        added
     }
 
     pub async fn write_all(&self, writer: &mut (impl AsyncWrite + Unpin)) -> std::result::Result<(), WriteError> {

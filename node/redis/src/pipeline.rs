@@ -3,6 +3,7 @@
 //! order, and before a later command acknowledges or deletes; a change whose outcome is unknown ends the connection,
 //! since clients take an error for final.
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -11,7 +12,7 @@ use futures::stream::FuturesOrdered;
 use model::GroupId;
 use model::controller::security::Operation;
 use model::planted::{self, Bug};
-use node_core::access::{Rate, Read, Write};
+use node_core::access::{Read, Write};
 use node_core::metrics::ApiLabel;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -216,8 +217,7 @@ impl<'a> Pipeline<'a> {
                     let text = format!("{} may have {READ_BYTES_MAX} bytes: name fewer keys", command.name);
                     return self.reject(Failure::err(text)).await;
                 }
-                drop(hold);
-                self.begin(Job::new(command, request.words, Hold::default())).await
+                self.begin(Job::new(command, request.words, hold.without_memory())).await
             }
             None => self.begin(Job::new(command, request.words, hold)).await,
             Some(transaction) => {
@@ -295,16 +295,12 @@ impl<'a> Pipeline<'a> {
             self.running.push_back(Box::pin(async move { (job, appended.await) }));
         } else {
             self.leave_running(0).await?;
-            let replied = client.output.replied();
+            client.is_reading.store(quota::reads(job.command.verb), Ordering::Relaxed);
             let may_run = !self.is_halted || !job.is_change();
             let result = if may_run { job.run(client).await } else { Err(Failure::err(NOT_RUN)) };
             self.halt_if_denied(&job, &result);
-            let is_read = quota::reads(job.command.verb) && !matches!(result, Ok(Reply::NullArray));
-            let flow = conclude(client, &job, result).await;
-            if is_read {
-                client.throttle().spend(Rate::Consume, client.output.replied() - replied);
-            }
-            flow?;
+            conclude(client, &job, result).await?;
+            client.is_reading.store(false, Ordering::Relaxed);
         }
         Ok(())
     }

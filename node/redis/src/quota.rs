@@ -17,12 +17,14 @@ pub fn writes(verb: Verb) -> bool {
 /// Whether the reply counts against `consumer_byte_rate`.
 pub fn reads(verb: Verb) -> bool {
     matches!(verb, Verb::XRead | Verb::XReadGroup | Verb::XRange | Verb::XRevRange)
-        || matches!(verb, Verb::XClaim | Verb::XAutoClaim | Verb::Get | Verb::GetDel)
+        || matches!(verb, Verb::XClaim | Verb::XAutoClaim | Verb::XInfoStream | Verb::Get | Verb::GetDel)
 }
 
-/// Whether other quotas may hold after the command.
-pub fn renames(verb: Verb) -> bool {
+/// Whether the next request is read only after this one's reply. Other quotas may hold after a new login or name, and
+/// the requests behind a read would hold memory while it waits.
+pub fn goes_alone(client: &Client, verb: Verb) -> bool {
     matches!(verb, Verb::Auth | Verb::Hello | Verb::ClientSetName | Verb::Reset)
+        || (reads(verb) && client.admit().is_ok() && client.throttle().rate(Rate::Consume).is_some())
 }
 
 /// Counts the writes of a connection as they are read, ahead of their commands.

@@ -31,13 +31,16 @@ async fn a_read_in_debt_takes_nothing_and_ends_with_its_block() {
     run(&node, &format!("XADD jobs * n {};XGROUP CREATE jobs crew 0", "x".repeat(1_000)));
     run(&node, "CLIENT SETNAME slow;XRANGE jobs - +");
 
-    let waiting = send(&node, "CLIENT SETNAME slow;XREADGROUP GROUP crew ann STREAMS jobs >;QUIT");
+    // The write behind the waiting read is not taken in, so it makes no debt that would hold up the PUBLISH.
+    set(&node, slow(), "producer_byte_rate", Some(1.0)).await;
+    let waiting = send(&node, "CLIENT SETNAME slow;XREADGROUP GROUP crew ann STREAMS jobs >;XADD other * n 1;QUIT");
     let read = run(&node, "CLIENT SETNAME slow;XREADGROUP GROUP crew bob BLOCK 200 STREAMS jobs >;XPENDING jobs crew");
     assert!(read.contains(&format!("{NOTHING}*4\r\n:0\r\n")), "{read}");
     let heard = run(&node, "HELLO 3 SETNAME slow;SUBSCRIBE news;PUBLISH news extra");
     assert!(heard.contains("extra"), "{heard}");
 
     set(&node, slow(), "consumer_byte_rate", None).await;
+    set(&node, slow(), "producer_byte_rate", None).await;
     assert!(replies(waiting).contains("xxx"));
 }
 
