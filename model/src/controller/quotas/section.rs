@@ -15,7 +15,17 @@ impl Image {
         changes.into_iter().map(|change| self.set_quota(change)).collect()
     }
 
-    fn set_quota(&mut self, change: QuotaChange) -> Result<(), Error> {
+    /// Whether `change` raises or removes the `max-queues` of a virtual host.
+    pub fn allows_more_queues(&self, change: &QuotaChange) -> bool {
+        let Some(before) = self.quotas().get(&change.entity, QuotaKey::MaxQueues) else { return false };
+        change.values.get(&QuotaKey::MaxQueues).is_some_and(|after| after.is_none_or(|after| after > before))
+    }
+
+    /// Outside of apply, this is only for a private copy of the image.
+    ///
+    /// # Errors
+    /// The virtual host does not exist, or the table is full.
+    pub fn set_quota(&mut self, change: QuotaChange) -> Result<(), Error> {
         if let Some(vhost) = change.entity.vhost.as_ref().filter(|vhost| self.topology.vhost(vhost).is_none()) {
             return Err(Error::new(Code::ResourceNotFound, format!("there is no virtual host '{vhost}'")));
         }

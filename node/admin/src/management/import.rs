@@ -16,7 +16,7 @@ use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
 use model::controller::quotas::QuotaChange;
 use model::controller::security::{Grant, Security, SecurityChange};
-use model::controller::{self, TopologyCommand};
+use model::controller::{self, Image, TopologyCommand};
 use model::limits::{QUOTAS_MAX, USERS_MAX};
 use node_core::access::{Caller, RequiredAccess, check_expressions};
 use node_core::cluster::{NotSecured, NotSet};
@@ -105,6 +105,11 @@ pub async fn post(
     for (label, outcome) in secure(&rooms, &caller, users).await? {
         report.count(label, outcome);
     }
+    let (raised, limits): (Vec<_>, Vec<_>) =
+        limits.into_iter().partition(|(_, change)| rooms.image().allows_more_queues(change));
+    for (label, outcome) in limit(&rooms, &caller, raised, false).await.map_err(ApiError::unavailable)? {
+        report.count(label, outcome);
+    }
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
     running.spawn(run(rooms, caller, steps, grants, limits, imports.report.clone()));
     running.join_next().await;
@@ -118,6 +123,7 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
 async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
     let mut draft = rooms.queues.draft_topology().await?;
     let Document { rows, mut report, .. } = document;
+    raise_limits(&mut draft, &rooms.image(), &rows);
     let mut steps = Vec::new();
     let mut users = Vec::new();
     let mut grants = Vec::new();
@@ -163,17 +169,28 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     let mut security = Security::clone(rooms.image().security());
     let users = plan_users(&mut security, users, &mut report).await;
     let grants = plan_grants(&mut security, grants, &mut report).await;
-    let limits = plan_limits(&draft, limits, &mut report);
+    let limits = plan_limits(&mut draft, limits, &mut report);
     Ok(Plan { steps, users, grants, limits, report })
 }
 
-fn plan_limits(draft: &Draft, rows: Vec<Limits>, report: &mut Report) -> Vec<Limits> {
+/// A `max-queues` that the document raises must not refuse the document's own queues.
+fn raise_limits(draft: &mut Draft, image: &Image, rows: &[Row]) {
+    for row in rows {
+        if let Ok(Wanted::Limits(change)) = &row.wanted
+            && image.allows_more_queues(change)
+        {
+            let _reported_with_the_other_limits = draft.set_quota(change.clone());
+        }
+    }
+}
+
+fn plan_limits(draft: &mut Draft, rows: Vec<Limits>, report: &mut Report) -> Vec<Limits> {
     let mut changes = Vec::new();
     for (label, change) in rows {
-        if change.entity().vhost.as_ref().is_some_and(|vhost| !draft.has_vhost(vhost)) {
-            report.leave_out(label, "there is no such virtual host");
-        } else if changes.len() >= QUOTAS_MAX {
+        if changes.len() >= QUOTAS_MAX {
             report.leave_out(label, format!("a cluster may have {QUOTAS_MAX} entries of quotas"));
+        } else if let Err(refused) = draft.set_quota(change.clone()) {
+            report.leave_out(label, refused.message);
         } else {
             changes.push((label, change));
         }
@@ -263,7 +280,7 @@ async fn run(
             report.send_modify(|report| report.count(label, outcome));
         }
         propose(&rooms, &caller, rest, &report).await?;
-        // Limits come last: a virtual host may hold more queues than its limit, which was lowered later.
+        // The other limits come last: a virtual host may hold more queues than a limit that was lowered later.
         for (label, outcome) in limit(&rooms, &caller, limits, false).await? {
             report.send_modify(|report| report.count(label, outcome));
         }

@@ -169,7 +169,8 @@ impl Document {
 
     fn add_limits(&mut self, name: &str, entity: QuotaEntity, table: Value) {
         if !limits::are_none(&table) {
-            let label = Label { kind: Kind::Limit, name: name.to_owned(), vhost: String::new() };
+            let label =
+                Label { kind: Kind::Limit, name: name.to_owned(), vhost: entity.vhost.clone().unwrap_or_default() };
             self.rows.push(Row { label, wanted: limits::read(entity, table).map(Wanted::Limits) });
         }
     }

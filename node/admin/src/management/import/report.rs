@@ -188,8 +188,12 @@ impl IntoResponse for Report {
             let reason = format!("The import stopped with {} rows to go: send the document again.", self.remaining);
             return self.failed(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
         }
-        // A set-up script that sends only its users goes on.
-        let is_fault = |row: &LeftOut| !matches!(row.label.kind, Kind::User | Kind::Permission);
+        // A set-up script that sends only its users, with their limits, goes on.
+        let is_fault = |row: &LeftOut| match row.label.kind {
+            Kind::User | Kind::Permission => false,
+            Kind::Limit => !row.label.vhost.is_empty(),
+            _ => true,
+        };
         if self.taken.is_empty() && self.left_out.iter().any(is_fault) {
             let rows: Vec<String> = self.left_out.iter().take(SPELLED_OUT_MAX).map(LeftOut::to_string).collect();
             return self.failed(StatusCode::BAD_REQUEST, "bad_request", rows.join("\n"));

@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::controller::quotas::QuotaChange;
 use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata};
-use model::controller::{Image, Terms, TopologyCommand, TopologyError};
+use model::controller::{self, Image, Terms, TopologyCommand, TopologyError};
 use model::level::Level;
 use model::named::Named;
 use tokio::time::{Instant, sleep};
@@ -50,8 +51,10 @@ pub struct Draft {
 }
 
 impl Draft {
-    pub fn has_vhost(&self, name: &str) -> bool {
-        self.image.topology.vhost(name).is_some()
+    /// # Errors
+    /// The controller would refuse the change.
+    pub fn set_quota(&mut self, change: QuotaChange) -> Result<(), controller::Error> {
+        self.image.set_quota(change)
     }
 
     /// Gives the command that makes `wanted`, or `None` if it is there already.
