@@ -1,11 +1,17 @@
 //! RabbitMQ's pages of limits, and limits in definitions. The expected answers are those of RabbitMQ 4.2.5, except
 //! where a comment says so.
 
+use model::controller::quotas::{QuotaChange, QuotaEntity};
+use model::controller::security::{SecurityChange, UserChange};
+use model::limits::QUOTAS_MAX;
+use node::access::{Caller, passwords};
+use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::amqp::frames::start;
 use crate::amqp::management::{GUEST, asked, get, import, names, raw};
 use crate::amqp::tools::assert_has;
+use crate::support::node::start_with_doors;
 
 #[tokio::test]
 async fn limits_are_set_listed_and_removed_as_in_rabbitmq() {
@@ -78,4 +84,34 @@ async fn limits_are_imported_after_the_queues_and_exported() {
     assert_eq!(get(&node, "/api/vhost-limits").await, json!([]));
     assert_eq!(import(&node, &exported).await.0, 204);
     assert_eq!(get(&node, "/api/definitions").await, exported);
+
+    let raising = json!({
+        "vhosts": [{ "name": "shop", "limits": { "max-queues": 3 } }], "queues": [{ "vhost": "shop", "name": "c" }],
+    });
+    assert_has(&asked(&node, "POST /api/definitions?dry_run", &raising).await.1, &json!({ "left_out": [] }));
+    assert_eq!(import(&node, &raising).await.0, 204);
+    assert_eq!(names(&get(&node, "/api/queues/shop").await), ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn a_user_s_limits_are_ignored_at_level_4_and_never_in_silence_above() {
+    const ROOT: &str = "Authorization: Basic cm9vdDp0aGUtcGFzc3dvcmQ=\r\n";
+    let limits = json!({ "max-channels": 4 });
+    for (formats, status) in [(Formats::PREVIOUS, 201), (Formats::OURS, 400)] {
+        let node = start_with_doors(formats).await;
+        let (cluster, owner) = (&node.rooms().cluster, Caller::owner());
+        let password = Some(passwords::keys_of("the-password").await.unwrap());
+        let tags = Some(vec!["administrator".to_owned()]);
+        let root = UserChange { name: "root".to_owned(), tags, password, ..UserChange::default() };
+        cluster.secure_one(&owner, SecurityChange::PutUser(root)).await.unwrap();
+        let of_user = |number| QuotaEntity::of_user(&format!("u{number}"));
+        let filler = |number| QuotaChange::new(of_user(number), [("max-channels", Some(1.0))]).unwrap();
+        cluster.change_quotas(&owner, (0..QUOTAS_MAX).map(filler).collect(), false).await.unwrap();
+
+        let user = json!({ "password": "another-password", "limits": limits }).to_string();
+        let (found, _, answer) = raw(&node, "PUT /api/users/ann", ROOT, &user).await;
+        assert_eq!(found, status, "{answer}");
+        let only_users = json!({ "users": [{ "name": "bob", "limits": limits }] });
+        assert_eq!(import(&node, &only_users).await.0, 200);
+    }
 }

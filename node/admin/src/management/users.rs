@@ -7,11 +7,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use model::controller::quotas::QuotaEntity;
+use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::{Algorithm, Password, Presence, SecurityChange, User, UserChange};
 use model::controller::{self, TopologyError};
+use model::level::Level;
 use node_core::access::{Caller, passwords};
-use node_core::cluster::NotSet;
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
@@ -47,13 +47,8 @@ pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    rooms
-        .image()
-        .security()
-        .users
-        .get(&name)
-        .map(|user| Json(view(&rooms, &name, user)))
-        .ok_or_else(ApiError::not_found)
+    let image = rooms.image();
+    image.security().users.get(&name).map(|user| Json(view(&rooms, &name, user))).ok_or_else(ApiError::not_found)
 }
 
 fn view(rooms: &Rooms, name: &str, user: &User) -> Value {
@@ -75,18 +70,25 @@ pub async fn set(
 ) -> Result<StatusCode, ApiError> {
     let existed = rooms.access.principal(&name).is_some();
     let mut fields = Fields::of_body(&body)?;
-    let table = fields.take("limits");
-    let limits = if limits::are_none(&table) { None } else { Some(limits::read(QuotaEntity::of_user(&name), table)?) };
+    let limits = wanted_limits(&rooms, &name, fields.take("limits")).await?;
     let change = Wanted::read(name, &mut fields)?.change().await?;
     rooms.cluster.secure_one(&caller, change).await?;
     if let Some(limits) = limits {
-        match rooms.cluster.change_quota(&caller, limits).await {
-            // Below storage level 5 the request still makes its user.
-            Err(NotSet::Refused(why)) => tracing::warn!(%why, "the limits of a user are left out"),
-            other => other?,
-        }
+        rooms.cluster.change_quota(&caller, limits).await?;
     }
     Ok(declared(existed))
+}
+
+/// Below storage level 5 a request makes its user as in 0.2.0, whatever its limits say.
+async fn wanted_limits(rooms: &Rooms, user: &str, table: Value) -> Result<Option<QuotaChange>, TopologyError> {
+    if limits::are_none(&table) {
+        return Ok(None);
+    }
+    if let Err(why) = rooms.cluster.require(Level::V5).await {
+        tracing::warn!(user, %why, "the limits of a user are left out");
+        return Ok(None);
+    }
+    limits::read(QuotaEntity::of_user(user), table).map(Some)
 }
 
 pub async fn delete(
