@@ -1,5 +1,5 @@
 //! L16: a rate only delays. After healing, each client under a quota finishes its round of writes, and reads every
-//! message that was confirmed to it, in a time that half of its rate would suffice for.
+//! message that was confirmed to it, in about twice the time that its rate requires.
 
 use std::collections::BTreeSet;
 

@@ -21,7 +21,7 @@ use super::streams::client::Client;
 use super::{PAUSE, SharedHistory, now, probes};
 use crate::history::quotas::{BODIES_PER_SECOND, BODY_BYTES, Direction, METERED};
 use crate::operator::RoomCalls;
-use crate::plan::{GRACE, NODES, heal_time};
+use crate::plan::{NODES, heal_time};
 
 const STREAM: &str = "metered-stream";
 const QUEUE: &str = "metered-queue";
@@ -30,7 +30,7 @@ const ROUND: usize = 10;
 /// The chance that a client drops its connection after a message.
 const RECONNECT: f64 = 0.2;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after healing the last round may end. At the full rate, a round of both clients takes 10 s.
+/// How long after healing the last round may end. At the full rate, a round of both clients takes up to 11 s.
 const GOAL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A request connects if its door has no connection.
@@ -49,7 +49,8 @@ struct Greedy {
 }
 
 pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
-    if !calls.has_level(set_quota(&calls)).await {
+    // An upgrade may not be finalized until then.
+    if timeout(heal_time().saturating_sub(now()), set_quota(&calls)).await.is_err() {
         return;
     }
 
@@ -90,7 +91,7 @@ impl Greedy {
 
     async fn rounds(&mut self) {
         let mut number = 0;
-        while now() < heal_time() + GRACE {
+        while now() < heal_time() {
             while self.unread.len() < ROUND {
                 number += 1;
                 let asked = now();
