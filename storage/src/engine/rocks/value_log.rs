@@ -298,6 +298,8 @@ fn read_at(file: &File, pointer: &Pointer) -> io::Result<Vec<u8>> {
             break;
         }
     }
+    // A vector may have more capacity than was asked for.
+    value.truncate(pointer.value_bytes());
     Ok(value)
 }
 
