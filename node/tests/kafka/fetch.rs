@@ -116,6 +116,26 @@ async fn nothing_is_read_for_an_answer_that_is_full() {
     assert_eq!(counts, [1, 0], "the second batch did not fit, so the other partition's turn is next time");
 }
 
+#[tokio::test]
+async fn the_last_bytes_of_a_large_answer_are_not_worth_another_partition() {
+    let node = start().await;
+    node.topic(TOPIC, 2).await;
+    let mut client = node.client().await;
+    let large = "x".repeat(500 << 10);
+    for (partition, value) in [(0, &large[..]), (0, &large), (0, &large), (1, "small")] {
+        assert_eq!(produced(&client.call(9, &produce(TOPIC, partition, batch(&[value]))).await).error_code, 0);
+    }
+
+    for (spare, expected) in [(32 << 10, [2, 0]), (128 << 10, [2, 1])] {
+        let mut both = FetchRequest { max_bytes: (1 << 20) + spare, ..fetch(0) };
+        let second = FetchPartition { partition: 1, ..both.topics[0].partitions[0].clone() };
+        both.topics[0].partitions.push(second);
+        let answer = client.call(12, &both).await;
+        let counts: Vec<_> = answer.responses[0].partitions.iter().map(|partition| records(partition).len()).collect();
+        assert_eq!(counts, expected, "{spare} bytes beyond the first partition's limit");
+    }
+}
+
 /// The node's memory budget fits only one reader's response at a time.
 #[tokio::test]
 async fn many_readers_of_a_batch_larger_than_their_part_take_turns() {

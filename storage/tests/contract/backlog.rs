@@ -64,3 +64,18 @@ async fn only_forgotten_entries_are_read_again() {
         assert_eq!(reads(), expected, "after entry {index}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_as_long_as_its_limit_allows_however_far_it_begins_from_the_cached_entries() {
+    let options = Options { tail_bytes: 2 << 20, ..Options::default() };
+    let (writer, reader) = storage::open(SimDisk::new(1).open(), options).unwrap();
+    append(&writer, GROUP, entries(1..=40, 1, ENTRY_BYTES)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert!((ENTRY_BYTES..=2 << 20).contains(&reader.cached_bytes()));
+
+    for from in 1..=40 {
+        let read = reader.entries(GROUP, from, u64::MAX, 10 * ENTRY_BYTES + ENTRY_BYTES / 2).await.unwrap();
+        let first_ten = read.iter().map(|entry| entry.index).take(10);
+        assert!(first_ten.eq((from..=40).take(10)), "{} entries from {from}", read.len());
+    }
+}

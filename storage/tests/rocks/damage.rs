@@ -91,6 +91,18 @@ async fn cut_and_missing_files_are_errors() {
 }
 
 #[tokio::test]
+async fn a_file_that_is_cut_under_a_running_store_is_corrupt_and_no_shorter_log() {
+    let disk = written("values").await;
+    let path = files(disk.folder.path(), "values").pop().expect("a file of values");
+    let (_writer, reader) = start(disk.folder.path()).expect("open");
+    let file = std::fs::OpenOptions::new().write(true).open(&path).expect("open");
+    file.set_len(25_000).expect("cut");
+
+    let read = reader.entries(GROUP, 1, 61, usize::MAX).await.map(|entries| entries.len());
+    assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+}
+
+#[tokio::test]
 async fn a_flipped_bit_in_the_middle_of_the_write_ahead_log_is_an_error() {
     let disk = RocksDisk::new();
     let (writer, reader) = start(disk.folder.path()).expect("open");

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use node_core::seams::Stream;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use wire::kafka::ApiKey;
@@ -129,7 +129,7 @@ async fn read_answers(read: ReadHalf<Stream>, pipeline: Arc<Pipeline>) {
 
 /// The next frame without its length, in memory of its own size; `None` if the connection ends or the frame is too
 /// large.
-async fn read_frame(read: &mut BufReader<ReadHalf<Stream>>) -> Option<Bytes> {
+async fn read_frame(read: &mut (impl AsyncRead + Unpin)) -> Option<Bytes> {
     let bytes = read.read_u32().await.ok().filter(|bytes| *bytes <= FRAME_BYTES_MAX)?;
     let mut frame = BytesMut::with_capacity(bytes as usize);
     let mut body = read.take(u64::from(bytes));
@@ -137,4 +137,20 @@ async fn read_frame(read: &mut BufReader<ReadHalf<Stream>>) -> Option<Bytes> {
         body.read_buf(&mut frame).await.ok().filter(|count| *count > 0)?;
     }
     Some(frame.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_is_read_whole_and_alone_or_not_at_all() {
+        let mut parts = AsyncReadExt::chain(&b"\0\0\0\x03a"[..], &b"bc\0\0\0\x02d"[..]);
+        assert_eq!(read_frame(&mut parts).await, Some(Bytes::from_static(b"abc")));
+        assert_eq!(read_frame(&mut parts).await, None, "the connection ends within the frame");
+
+        let mut too_large = &b"\xff\xff\xff\xffa"[..];
+        assert_eq!(read_frame(&mut too_large).await, None);
+        assert_eq!(too_large, b"a", "its body is not waited for");
+    }
 }
