@@ -1,4 +1,4 @@
-//! Tells when bulk should give way to *quiet* logs, which take only small writes (ADR 035). Every replica takes part,
+//! Tells when bulk should give way to *quiet* logs, which take mostly small writes (ADR 035). Every replica takes part,
 //! so a node also knows of the writes that other nodes lead. Delays nothing itself: the readers of sockets ask it.
 
 use std::sync::Arc;
@@ -8,9 +8,11 @@ use model::GroupId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A larger write makes its log *busy*.
+/// A write is small up to this size, and large beyond it.
 const SMALL_BYTES: usize = 8 << 10;
-/// How long a write makes its log count as quiet or busy.
+/// A log stays quiet with so many bytes of large writes a second, since a stall merges small writes into large ones.
+const QUIET_BYTES_PER_SECOND: u32 = 128 << 10;
+/// How long a write is remembered.
 const MEMORY: Duration = Duration::from_secs(2);
 /// A large write is followed by a rest only this soon after a quiet one, so that rare writes cost bulk little.
 const RESTS_WITHIN: Duration = Duration::from_millis(200);
@@ -30,7 +32,7 @@ struct Latest {
 }
 
 impl Fairness {
-    /// When bulk may go on, which may be in the past. `None` unless both quiet and busy logs are being written.
+    /// When bulk may go on, which may be in the past. `None` unless there are both quiet and large writes.
     pub fn rest_until(&self) -> Option<Instant> {
         let latest = self.0.lock();
         let is_recent = |time: &Instant| time.elapsed() < MEMORY;
@@ -59,25 +61,27 @@ impl Fairness {
 pub(crate) struct LogWatch {
     fairness: Arc<Fairness>,
     group: GroupId,
-    large_at: Option<Instant>,
+    /// When the log's large writes would be done at the quiet rate; at most `MEMORY` ahead.
+    due: Instant,
 }
 
 impl LogWatch {
     pub(crate) fn new(fairness: Arc<Fairness>, group: GroupId) -> Self {
-        Self { fairness, group, large_at: None }
+        Self { fairness, group, due: Instant::now() }
     }
 
     /// Notes a write. For a large one, returns what to call once it is durable.
     pub(crate) fn begin(&mut self, bytes: usize) -> Option<impl FnOnce() + use<>> {
         let now = Instant::now();
         if bytes <= SMALL_BYTES {
-            if self.large_at.is_none_or(|at| now - at >= MEMORY) {
+            if self.due < now + MEMORY / 2 {
                 self.fairness.note_quiet(self.group);
             }
             return None;
         }
 
-        self.large_at = Some(now);
+        let cost = Duration::from_secs(bytes as u64) / QUIET_BYTES_PER_SECOND;
+        self.due = (self.due.max(now) + cost).min(now + MEMORY);
         let (fairness, group) = (self.fairness.clone(), self.group);
         Some(move || fairness.note_large(group, now))
     }
@@ -98,7 +102,7 @@ mod tests {
     }
 
     async fn write_large(log: &mut LogWatch) {
-        let durable = log.begin(SMALL_BYTES + 1).expect("a large write");
+        let durable = log.begin(1 << 20).expect("a large write");
         sleep(TOOK).await;
         durable();
     }
@@ -116,6 +120,14 @@ mod tests {
             log.begin(100);
         }
         assert_eq!(fairness.rest_until(), None, "neither their first small writes count, nor later ones");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_log_stays_quiet_when_a_stall_has_merged_its_writes() {
+        let (fairness, [mut quiet, _]) = logs();
+        quiet.begin(8 * SMALL_BYTES).expect("a large write")();
+        quiet.begin(100);
+        assert!(fairness.rest_until().is_some());
     }
 
     #[tokio::test(start_paused = true)]
