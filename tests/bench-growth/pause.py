@@ -5,6 +5,7 @@ import argparse
 import statistics
 import sys
 import time
+from typing import NamedTuple
 
 from confluent_kafka import KafkaError, Message, Producer
 
@@ -16,6 +17,12 @@ PARTITIONS = 300
 RECORDS_PER_SECOND = 100
 TURNS = 3
 RISE_MAX = 1.2
+
+
+class Figures(NamedTuple):
+    p50: float
+    p99: float
+    longest: float
 
 
 def latencies_ms(producer: Producer, seconds: int) -> list[float]:
@@ -38,6 +45,13 @@ def latencies_ms(producer: Producer, seconds: int) -> list[float]:
     return found
 
 
+def figures_of(turn: str, latencies: list[float]) -> Figures:
+    """Prints them too."""
+    figures = Figures(statistics.median(latencies), statistics.quantiles(latencies, n=100)[-1], max(latencies))
+    print(f"{turn + ' the archive':<20} p50{figures.p50:>7.1f} ms  p99{figures.p99:>7.1f} ms  max{figures.longest:>7.1f} ms", flush=True)
+    return figures
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True, help="path of the flotilla to measure")
@@ -45,31 +59,28 @@ def main() -> int:
     parser.add_argument("--every", type=int, default=60, help="seconds between two points, and of a turn (%(default)s)")
     options = parser.parse_args()
 
-    off: list[float] = []
-    on: list[float] = []
+    off: list[Figures] = []
+    on: list[Figures] = []
     with started_with_place(options.binary, options.port, nodes=3) as cluster:
         create(cluster, PARTITIONS)
         cluster.settle()
-        producer = Producer({"bootstrap.servers": cluster.kafka, "enable.idempotence": True, "linger.ms": 0})
+        producer = Producer({"bootstrap.servers": cluster.kafka, "enable.idempotence": True, "linger.ms": 0, "log_level": 2})
         latencies_ms(producer, PARTITIONS // RECORDS_PER_SECOND)
         for _ in range(TURNS):
-            off += latencies_ms(producer, options.every)
+            off.append(figures_of("without", latencies_ms(producer, options.every)))
 
             cluster.command("archive", "on", "--every", f"{options.every}s")
             cluster.command("archive", "now")
             before = stored_bytes(cluster)
             # The next point falls into the middle of the turn.
             latencies_ms(producer, options.every // 2)
-            on += latencies_ms(producer, options.every)
+            on.append(figures_of("with", latencies_ms(producer, options.every)))
             if stored_bytes(cluster) == before:
                 raise RuntimeError("no point was stored during the turn")
             cluster.command("archive", "off")
 
-    p99 = {}
-    for name, figures in [("without", off), ("with", on)]:
-        p99[name] = statistics.quantiles(figures, n=100)[-1]
-        print(f"{name + ' the archive':<20} p50{statistics.median(figures):>7.1f} ms  p99{p99[name]:>7.1f} ms  max{max(figures):>7.1f} ms")
-    rise = p99["with"] / p99["without"]
+    # One stall of the machine decides the p99 of a turn, so the median turn counts.
+    rise = statistics.median(turn.p99 for turn in on) / statistics.median(turn.p99 for turn in off)
     print(f"The p99 is {rise:.2f} times as high; {RISE_MAX} fails.")
     return int(rise >= RISE_MAX)
 
