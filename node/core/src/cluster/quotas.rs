@@ -6,6 +6,7 @@ use model::controller::security::Resource;
 use model::controller::topology::TopologyChange;
 use model::controller::{self, Command, Image, TopicRef};
 use model::named::Named;
+use tokio::sync::oneshot;
 
 use super::{Cluster, NotSet, outcome};
 use crate::access::{AlterConfigs, Caller, DescribeConfigs, Forbidden, Permit, Rate, Run};
@@ -68,14 +69,15 @@ impl Cluster {
 
         // Only the partitions that come or go count, also if the caller stops waiting for them.
         let cluster = self.clone();
-        let counted = tokio::spawn(async move {
+        let (counted, reply) = oneshot::channel();
+        tokio::spawn(self.tasks.finite("counted mutation", async move {
             let topics = topics_of(&command);
             let before = partitions(&cluster.image(), &topics);
             let reply = cluster.control(command).await;
             throttle.spend(Rate::Mutate, partitions(&cluster.image(), &topics).abs_diff(before).saturating_sub(1));
-            reply
-        });
-        counted.await.unwrap_or(Err(Error::Timeout))
+            let _caller_gone = counted.send(reply);
+        }));
+        reply.await.unwrap_or(Err(Error::Timeout))
     }
 }
 
