@@ -32,7 +32,7 @@ struct Latest {
 }
 
 impl Fairness {
-    /// When bulk may go on, which may be in the past. `None` unless there are both quiet and large writes.
+    /// When the rest of bulk ends, which may be in the past. `None` unless there are both quiet and large writes.
     pub fn rest_until(&self) -> Option<Instant> {
         let latest = self.0.lock();
         let is_recent = |time: &Instant| time.elapsed() < MEMORY;

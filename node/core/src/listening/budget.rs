@@ -147,10 +147,10 @@ impl ConnectionBudget {
     /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
     /// frame is always allowed. Only one caller may wait at a time.
     pub async fn frame(&self, bytes: usize) -> RequestPermit {
-        let Own { share, held, turn } = self.own(bytes);
+        let own @ Own { share, held, turn } = self.own(bytes);
         if turn.load(Relaxed) + units(bytes) > units(TURN_BYTES) {
             if self.fairness.rest_until().is_some() {
-                let _goes_on_anyway = timeout(TURN_WAIT_MAX, self.give_way(held)).await;
+                let _goes_on_anyway = timeout(TURN_WAIT_MAX, self.give_way(own)).await;
             }
             turn.store(0, Relaxed);
         }
@@ -170,12 +170,14 @@ impl ConnectionBudget {
         RequestPermit { taken, by: held.clone() }
     }
 
-    /// Waits until most of the turn is answered, and then for the rest that leaves the store to quiet logs.
-    async fn give_way(&self, held: &Holder) {
+    /// Waits until most of the turn is answered. A request that was larger than a turn is also followed by a rest.
+    async fn give_way(&self, Own { held, turn, .. }: &Own) {
         while held.units.load(Relaxed) > units(TURN_BYTES) / PARTS {
             held.released.notified().await;
         }
-        if let Some(until) = self.fairness.rest_until().filter(|until| *until > Instant::now()) {
+        if turn.load(Relaxed) > units(TURN_BYTES)
+            && let Some(until) = self.fairness.rest_until().filter(|until| *until > Instant::now())
+        {
             sleep_until(until).await;
         }
     }
@@ -300,14 +302,20 @@ mod tests {
         let alone = Budget::new(64 << 20).connection();
         assert!(turn(&alone).len() > 100);
 
+        let flood = beside_a_quiet_log().0.connection();
+        for _ in 0..3 {
+            assert_eq!(turn(&flood).len(), 32);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_larger_than_a_turn_is_followed_by_a_rest() {
         let (budget, rest_until) = beside_a_quiet_log();
         let flood = budget.connection();
-        let held = turn(&flood);
-        assert_eq!(held.len(), 32);
-        drop(held);
-        assert!(at_once(&flood, 16 << 10).is_none(), "a wait that is given up does not skip the rest");
-        let _next = flood.frame(16 << 10).await;
-        assert_eq!(Instant::now(), rest_until);
+        drop(at_once(&flood, 1 << 20).expect("the first request"));
+        assert!(at_once(&flood, 1 << 20).is_none());
+        let _next = flood.frame(1 << 20).await;
+        assert_eq!(Instant::now(), rest_until, "the wait that was given up has not skipped the rest");
     }
 
     #[tokio::test(start_paused = true)]
