@@ -30,7 +30,7 @@ const CRATES: &[(&str, &[&str])] = &[
 ];
 
 /// What every other room of `node` may import. Among themselves, these know only `config`.
-const GROUND: &[&str] = &["config", "metrics", "seams", "tasks", "telemetry", "throttle"];
+const GROUND: &[&str] = &["config", "log_limit", "metrics", "seams", "tasks", "telemetry"];
 
 /// Each room of the core and each leaf, and the rooms that it may import besides.
 const ROOMS: &[(&str, &[&str])] = &[
@@ -39,7 +39,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("seams", &[]),
     ("tasks", &[]),
     ("telemetry", &[]),
-    ("throttle", &[]),
+    ("log_limit", &[]),
     ("router", &[]),
     ("peer", &["router"]),
     ("base", &["router", "peer"]),

@@ -38,7 +38,7 @@ use model::controller::security::{Operation, Resource, Right};
 
 use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
 use crate::base::Base;
-use crate::throttle::Throttle;
+use crate::log_limit::LogLimit;
 
 pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
@@ -73,7 +73,7 @@ struct Inner {
     differences: digests::Differences,
     progress: readiness::Progress,
     /// Throttles the log lines about refused messages.
-    nacks: Throttle,
+    nacks: LogLimit,
 }
 
 impl Cluster {
@@ -88,7 +88,7 @@ impl Cluster {
             connections,
             differences: digests::Differences::default(),
             progress: readiness::Progress::default(),
-            nacks: Throttle::default(),
+            nacks: LogLimit::default(),
         }))
     }
 

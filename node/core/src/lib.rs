@@ -16,6 +16,7 @@ mod golden_tests;
 pub mod groups;
 pub mod listening;
 pub mod log;
+mod log_limit;
 pub mod metrics;
 pub mod monitor;
 pub mod peer;
@@ -29,6 +30,5 @@ pub mod shares;
 pub mod subjects;
 pub mod tasks;
 pub mod telemetry;
-mod throttle;
 
 pub use run::{Addresses, Door, DoorContext, Doors, Error, Node};

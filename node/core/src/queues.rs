@@ -26,7 +26,7 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::cursors::Cursors;
 use crate::log::Log;
-use crate::throttle::Throttle;
+use crate::log_limit::LogLimit;
 
 pub use crate::cursors::{
     CREDIT_MAX, ConsumeError, ConsumerSpec, Deaths, Delivered, Events, GetResult, Message, MessagesLost, PEEK_MAX,
@@ -61,7 +61,7 @@ struct Inner {
     log: Log,
     cluster: Cluster,
     cursors: Cursors,
-    mistaken_streams: Throttle,
+    mistaken_streams: LogLimit,
     replies: replies::Replies,
 }
 
@@ -80,7 +80,7 @@ impl Queues {
             log,
             cluster,
             cursors,
-            mistaken_streams: Throttle::default(),
+            mistaken_streams: LogLimit::default(),
             replies: replies::Replies::default(),
         }))
     }

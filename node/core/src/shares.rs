@@ -25,8 +25,8 @@ use crate::cluster::Cluster;
 use crate::cursors::{Cursors, NamedCursor, StreamError, StreamHandle};
 use crate::groups::{CoordinatorError, Groups, ShareGroupError};
 use crate::log::Log;
+use crate::log_limit::LogLimit;
 use crate::queues::Queues;
-use crate::throttle::Throttle;
 
 pub use fetch::{AcquireLimit, PartitionRequest, PartitionResponse, ShareFetch, ShareHandover};
 pub use offsets::ShareOffset;
@@ -87,7 +87,7 @@ struct Inner {
     last_session: AtomicU64,
     last_sweep: sweep::LastSweep,
     /// By group, the fetches that get nothing for a reason which no client is told.
-    stalls: Throttle,
+    stalls: LogLimit,
 }
 
 impl Deref for Shares {
@@ -107,7 +107,7 @@ impl Shares {
             queues,
             last_session: AtomicU64::new(0),
             last_sweep: sweep::LastSweep::default(),
-            stalls: Throttle::default(),
+            stalls: LogLimit::default(),
         }))
     }
 

@@ -3,13 +3,13 @@
 use std::fmt::Display;
 
 use super::{Access, AccessError, Caller};
+use crate::log_limit::LogLimit;
 use crate::telemetry::AUDIT;
-use crate::throttle::Throttle;
 
 #[derive(Default)]
 pub(super) struct Audit {
-    of_strangers: Throttle,
-    of_users: Throttle,
+    of_strangers: LogLimit,
+    of_users: LogLimit,
 }
 
 impl Access {

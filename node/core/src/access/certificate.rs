@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::Access;
 use crate::config::Security;
+use crate::log_limit::LogLimit;
 use crate::metrics::CertificateLabel;
 use crate::seams::tls::{self, Identity, Pem, Server};
-use crate::throttle::Throttle;
 
 /// The files are compared by content, since Kubernetes swaps links and keeps times.
 const READ_EVERY: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const RENEWED_DAYS: i64 = 30;
 
 pub(super) struct Certificate {
     state: Mutex<State>,
-    warnings: Throttle,
+    warnings: LogLimit,
 }
 
 struct State {
@@ -164,7 +164,7 @@ impl Certificate {
     pub(super) fn new(config: &Security) -> Result<Self, tls::Error> {
         let state = State::new(Files::read(config)?)?;
         state.log_warnings();
-        Ok(Self { state: Mutex::new(state), warnings: Throttle::default() })
+        Ok(Self { state: Mutex::new(state), warnings: LogLimit::default() })
     }
 }
 

@@ -9,14 +9,14 @@ use tokio::time::sleep;
 
 use super::Cluster;
 use super::two_replicas::{RAISE_REPLICAS, two_replicas_warning};
-use crate::throttle::Throttle;
+use crate::log_limit::LogLimit;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Runs until the node stops.
     pub async fn log_health(self) {
-        let waits = Throttle::default();
+        let waits = LogLimit::default();
         let mut down = BTreeSet::new();
         let mut minority = None;
         let mut was_ready = false;
@@ -57,7 +57,7 @@ impl Cluster {
         }
     }
 
-    fn log_readiness(&self, waits: &Throttle) -> bool {
+    fn log_readiness(&self, waits: &LogLimit) -> bool {
         let readiness = self.readiness();
         match waits.count(&readiness.reason) {
             _ if readiness.ready => tracing::info!("this node is ready"),
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// `minority` is set while this node reaches no majority of the controller's voters, and one of them is `down`.
-    fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<Throttle>) {
+    fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<LogLimit>) {
         let missing = self.missing_majority().filter(|missing| missing.iter().any(|node| down.contains(node)));
         let missing: Vec<u32> = missing.iter().flatten().map(|node| node.0).collect();
         if missing.is_empty() {

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::throttle::Throttle;
+use crate::log_limit::LogLimit;
 
 /// How many connections may be getting an error response at a time. Each holds a file descriptor.
 const RESPONDING_MAX: usize = 16;
 
 pub(super) struct Refusals {
     responding: Arc<Semaphore>,
-    logged: Throttle,
+    logged: LogLimit,
 }
 
 impl Refusals {
     pub(super) fn new() -> Self {
-        Self { responding: Arc::new(Semaphore::new(RESPONDING_MAX)), logged: Throttle::default() }
+        Self { responding: Arc::new(Semaphore::new(RESPONDING_MAX)), logged: LogLimit::default() }
     }
 
     /// Counts a refusal. If a log line is due, returns the number of refusals since the last one.

@@ -24,10 +24,10 @@ use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::questions::{Answered, Question};
 use super::refusal::RemoteError;
 use super::subjects;
+use crate::log_limit::LogLimit;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
-use crate::throttle::Throttle;
 
 /// Limits concurrent bootstrap connections. A refused node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
@@ -94,7 +94,7 @@ pub struct Server {
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: Stop) {
     let mut connections = JoinSet::new();
     let newest = Arc::new(Newest::default());
-    let refusals = Arc::new(Throttle::default());
+    let refusals = Arc::new(LogLimit::default());
     let gauge = server.metrics.connections.get_or_create_owned(&ListenerLabel { listener: "peer" });
     let connections_max = Files::allowed().for_nodes();
     loop {
@@ -117,7 +117,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
     }
 }
 
-async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<Throttle>, mut stream: Stream) {
+async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogLimit>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
     let hello = match hello::answer(&mut stream, &server.directory).await {

@@ -21,9 +21,9 @@ use super::Queues;
 use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::cursors::{StreamError, StreamHandle};
+use crate::log_limit::LogLimit;
 use crate::peer::refusal::RemoteError;
 use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
-use crate::throttle::Throttle;
 
 /// Between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -115,7 +115,7 @@ impl Queues {
     /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
     pub async fn reclaim_history(self) {
         let floor = self.config.storage.disk_free_bytes_min;
-        let logged = Throttle::default();
+        let logged = LogLimit::default();
         loop {
             sleep(CHECK_INTERVAL).await;
             let Ok(free) = self.reader.disk_free() else { continue };
@@ -137,7 +137,7 @@ impl Queues {
     }
 
     /// Deletes about `bytes` of history. `None`: the controller or a coordinator did not answer, and all of it stays.
-    async fn reclaim(&self, bytes: u64, logged: &Throttle) -> Option<()> {
+    async fn reclaim(&self, bytes: u64, logged: &LogLimit) -> Option<()> {
         let image = self.0.cluster.confirmed_image().await?;
         let committed = self.committed_topics(&image).await?;
         let mut stretches = self.reclaimable(&image);

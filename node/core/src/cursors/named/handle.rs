@@ -8,7 +8,7 @@ use super::leader::cache::LeaderCache;
 use super::leader::jobs::Turns;
 use super::leader::lines::Lines;
 use super::leader::roster::Roster;
-use crate::throttle::Throttle;
+use crate::log_limit::LogLimit;
 
 #[derive(Default)]
 pub(in crate::cursors) struct NamedHandle {
@@ -18,7 +18,7 @@ pub(in crate::cursors) struct NamedHandle {
     /// Notified when a named cursor may have dead letters to send.
     pub has_letters: Notify,
     /// By name, the topics that do not take a share group's dead letters.
-    pub unfit_targets: Throttle,
+    pub unfit_targets: LogLimit,
     /// Notified when the log's need for maintenance may have changed.
     pub needs_maintenance: Notify,
     /// Notified when a consumer has asked and got nothing.

@@ -13,14 +13,14 @@ const SUBJECTS_MAX: usize = 64;
 
 /// When each subject was logged last.
 #[derive(Default)]
-pub struct Throttle(Mutex<BTreeMap<String, Logged>>);
+pub struct LogLimit(Mutex<BTreeMap<String, Logged>>);
 
 struct Logged {
     at: Instant,
     events_since: u64,
 }
 
-impl Throttle {
+impl LogLimit {
     /// Counts an event. If a line about `subject` is due, returns the number of events since the last line.
     pub fn count(&self, subject: &str) -> Option<u64> {
         let mut subjects = self.0.lock();
@@ -56,19 +56,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_subject_is_logged_at_once_and_then_once_a_minute() {
-        let throttle = Throttle::default();
-        assert_eq!(["a", "a", "b", "a"].map(|subject| throttle.count(subject)), [Some(1), None, Some(1), None]);
+        let limit = LogLimit::default();
+        assert_eq!(["a", "a", "b", "a"].map(|subject| limit.count(subject)), [Some(1), None, Some(1), None]);
         tokio::time::advance(EVERY).await;
-        assert_eq!(throttle.count("a"), Some(3));
-        assert_eq!((0..1_000).filter_map(|number| throttle.count(&number.to_string())).count(), SUBJECTS_MAX - 1);
+        assert_eq!(limit.count("a"), Some(3));
+        assert_eq!((0..1_000).filter_map(|number| limit.count(&number.to_string())).count(), SUBJECTS_MAX - 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_detail_gets_a_line_and_many_crowd_out_no_other_subject() {
-        let throttle = Throttle::default();
-        assert_eq!(["x", "y", "x"].map(|detail| throttle.count_by_detail("a", detail)), [Some(1), Some(1), None]);
-        let lines = (0..1_000).filter_map(|number| throttle.count_by_detail("a", &number.to_string())).count();
+        let limit = LogLimit::default();
+        assert_eq!(["x", "y", "x"].map(|detail| limit.count_by_detail("a", detail)), [Some(1), Some(1), None]);
+        let lines = (0..1_000).filter_map(|number| limit.count_by_detail("a", &number.to_string())).count();
         assert_eq!(lines, SUBJECTS_MAX / 2 - 1);
-        assert_eq!(throttle.count_by_detail("b", "x"), Some(1));
+        assert_eq!(limit.count_by_detail("b", "x"), Some(1));
     }
 }
