@@ -53,7 +53,7 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct Entity {
-    /// For this user
+    /// For this user; `--user` is your own login
     #[arg(long, value_name = "NAME")]
     for_user: Option<String>,
     /// For each user that has no such quota of its own
@@ -120,15 +120,21 @@ async fn list(address: &str, format: Format) -> anyhow::Result<()> {
 }
 
 async fn set(address: &str, format: Format, entity: QuotaEntity, typed: Vec<(String, String)>) -> anyhow::Result<()> {
+    let check = |asked: Vec<(&str, Option<f64>)>| {
+        QuotaChange::new(entity.clone(), asked).map(drop).map_err(|error| anyhow::Error::msg(error.message))
+    };
+    // The keys come first, since each decides how its value is read.
+    check(typed.iter().map(|(key, _)| (key.as_str(), None)).collect())?;
+
     let mut values: Vec<(String, f64)> = Vec::new();
     for (key, text) in typed {
         let number = kafka_setting(&key, text.trim_end_matches("/s"), drop).map_err(anyhow::Error::msg)?;
-        let number = number.parse().map_err(|_| anyhow!("{key}: a number is expected, not \"{text}\""))?;
+        let number: f64 = number.parse().map_err(|_| anyhow!("{key}: a number is expected, not \"{text}\""))?;
+        ensure!(number.is_sign_positive(), "{key} cannot be negative: `flotilla quota rm` removes a quota");
         values.push((key, number));
     }
-    // JSON would hide a key that is given twice, and NaN.
-    let asked = values.iter().map(|(key, value)| (key.as_str(), Some(*value)));
-    QuotaChange::new(entity.clone(), asked).map_err(|error| anyhow::Error::msg(error.message))?;
+    // JSON would hide NaN.
+    check(values.iter().map(|(key, value)| (key.as_str(), Some(*value))).collect())?;
 
     let shown = Vec::from_iter(values.iter().map(|(key, value)| format!("{key}={}", show_quota(key, *value))));
     let wanted = QuotaEntry { entity: EntityNames::of(&entity), quotas: values.into_iter().collect() };

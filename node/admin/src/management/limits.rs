@@ -129,7 +129,8 @@ pub fn read(entity: QuotaEntity, table: Value) -> Result<QuotaChange, TopologyEr
 
 fn checked(entity: QuotaEntity, values: &BTreeMap<String, Option<i64>>) -> Result<QuotaChange, TopologyError> {
     if let Some(key) = values.keys().find(|key| !QuotaKey::named(key).is_some_and(QuotaKey::is_limit)) {
-        return Err(invalid(format!("'{key:.80}' is no limit: use max-connections, max-channels or max-queues")));
+        let other = if entity.vhost.is_some() { QuotaKey::MaxQueues } else { QuotaKey::MaxChannels };
+        return Err(invalid(format!("'{key:.80}' is no limit: use max-connections or {}", other.name())));
     }
     let values = values.iter().map(|(key, value)| (key.as_str(), value.map(|value| value as f64)));
     QuotaChange::new(entity, values).map_err(|error| invalid(error.message))

@@ -17,6 +17,7 @@ use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
 use super::tally::Tally;
 use crate::access::{Caller, Throttle};
+use crate::log_limit::LogLimit;
 use crate::metrics::ListenerLabel;
 use crate::peer::channels::ChannelReport;
 use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
@@ -37,6 +38,7 @@ pub(super) struct Connections {
     /// How many AMQP connections have finished their handshake.
     amqp_opened: AtomicU64,
     open: Mutex<BTreeMap<u64, Open>>,
+    refusals: LogLimit,
 }
 
 struct Open {
@@ -137,12 +139,15 @@ impl RegisteredConnection {
             if let Some(limit) = quotas.vhost_limit(vhost, QuotaKey::MaxConnections)
                 && is_full(limit, &|other| other.vhost == vhost)
             {
-                return Err(LimitReached::VhostConnections { vhost: vhost.to_owned(), user: user.to_owned(), limit });
+                return Err(self.refuse(
+                    user,
+                    LimitReached::VhostConnections { vhost: vhost.to_owned(), user: user.to_owned(), limit },
+                ));
             }
             if let Some(limit) = quotas.user_limit(user, QuotaKey::MaxConnections)
                 && is_full(limit, &|other| other.user == user)
             {
-                return Err(LimitReached::UserConnections { user: user.to_owned(), limit });
+                return Err(self.refuse(user, LimitReached::UserConnections { user: user.to_owned(), limit }));
             }
         }
 
@@ -196,10 +201,18 @@ impl RegisteredConnection {
         {
             let of_user = all.values().filter(|open| open.report.connection.user == user);
             if of_user.map(|open| open.channels.count() as u64).sum::<u64>() >= limit {
-                return Err(LimitReached::Channels { user: user.to_owned(), limit });
+                return Err(self.refuse(user, LimitReached::Channels { user: user.to_owned(), limit }));
             }
         }
         Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
+    }
+
+    /// Logs a refusal, which Kafka's protocol cannot even tell its client.
+    fn refuse(&self, user: &str, reason: LimitReached) -> LimitReached {
+        if let Some(refused) = self.cluster.0.connections.refusals.count(user) {
+            tracing::warn!(refused, %reason, "a client is over its quota");
+        }
+        reason
     }
 
     /// Records the connection's first publish, from which on a disk alarm blocks it.
@@ -225,7 +238,13 @@ impl Drop for RegisteredConnection {
 impl Connections {
     pub(super) fn new(max: usize) -> Self {
         let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
-        Self { places, last: AtomicU64::default(), amqp_opened: AtomicU64::default(), open: Mutex::default() }
+        Self {
+            places,
+            last: AtomicU64::default(),
+            amqp_opened: AtomicU64::default(),
+            open: Mutex::default(),
+            refusals: LogLimit::default(),
+        }
     }
 }
 
