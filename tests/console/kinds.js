@@ -104,7 +104,7 @@ run({
     await click("Consumers");
     for (const name of ["packers", "billing"]) await sees(name);
     await click("Connections");
-    await becomes(async () => [...new Set(cells(await rows(), 1).flat())].sort(), ["amqp", "kafka", "nats", "redis"]);
+    await becomes(async () => [...new Set(cells(await rows("Open connections"), 1).flat())].sort(), ["amqp", "kafka", "nats", "redis"]);
   },
 
   async "each of these pages fits a wide and a narrow window, light and dark"({ page, open }) {

@@ -67,7 +67,7 @@ pub async fn list(request: &Request) -> Result<Page> {
         (incomplete(all.lacks.as_deref()))
         (narrowed(request, "node", "Only the connections to node"))
         (users)
-        div.card { (listing.table("No connections found.", rows)) }
+        (card("Open connections", listing.table("No connections found.", rows)))
         @if let Some(quotas) = cluster.quotas(&request.caller).ok().filter(|quotas| !quotas.is_empty()) {
             (card("Quotas", quota_table(request, &quotas)))
         }
