@@ -46,7 +46,12 @@ impl RoomCalls {
     pub async fn has_level(&self, request: impl Future<Output = ()>) -> bool {
         let left = (heal_time() + GRACE).saturating_sub(turmoil::sim_elapsed().unwrap_or_default());
         let is_old = |rooms: Rooms| ready(rooms.image().feature(STORAGE_VERSION) < STORAGE_VERSION.max).boxed();
-        timeout(left, request).await.is_ok() || !self.succeeds(is_old).await
+        if timeout(left, request).await.is_ok() {
+            return true;
+        }
+        // Other workloads give up in the same tick, and the world takes one call at a time.
+        drop(self.0.reserve().await);
+        !self.succeeds(is_old).await
     }
 }
 
