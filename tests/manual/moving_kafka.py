@@ -81,7 +81,8 @@ def read(address, group):
 with old_system(CLIENTS / "peer-kafka", "--port", str(PORT), "--controller-port", str(PORT + 1), "--data", WORK):
     admin = client(AdminClient, OLD)
     admin.create_topics([NewTopic("orders", PARTITIONS, 1, config={"retention.ms": "86400000"})])["orders"].result()
-    produce(range(RECORDS - 10))
+    # MirrorMaker notes ten offsets at a time and skips the others. It moves no group that is behind the first note.
+    produce([0])
     commit("billing", 1)
     commit("finished", 1)
 
@@ -89,7 +90,7 @@ with old_system(CLIENTS / "peer-kafka", "--port", str(PORT), "--controller-port"
     with running(*JAVA, "-cp", f"{run(CLIENTS / 'peer/lib')}/*", "org.apache.kafka.connect.mirror.MirrorMaker",
                  "mirror.properties", "--clusters", "new"):
         until(lambda: has_offsets("billing", 0), "the group has arrived", period=2)
-        produce(range(RECORDS - 10, RECORDS))
+        produce(range(1, RECORDS))
         commit("billing", COMMITTED)
         commit("finished", RECORDS)
         until(lambda: has_offsets("finished", RECORDS), "the group without lag is at the end", period=2)
