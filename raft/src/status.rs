@@ -41,6 +41,8 @@ pub struct Status {
     pub is_leader: bool,
     /// On a leader: whether a quorum answered within two election timeouts. If not, clients get NOT_LEADER.
     pub quorum_contact: bool,
+    /// How often this replica has ceased to lead since it was opened, also within one term.
+    pub breaks: u64,
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
     /// Why the group has stopped; it acknowledges nothing any more.
@@ -182,6 +184,7 @@ fn status(metrics: &RaftMetrics, contact: bool) -> Status {
         term: metrics.current_term,
         is_leader: metrics.state == ServerState::Leader,
         quorum_contact: contact,
+        breaks: 0,
         voters: membership.voter_ids().collect(),
         learners: membership.learner_ids().collect(),
         stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
@@ -207,7 +210,7 @@ pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
     let heard = metrics.heartbeat.iter().flatten();
     let index = |id: &Option<crate::types::LogId>| id.as_ref().map(|id| id.index);
     Metrics {
-        status: status(&metrics, known.quorum_contact),
+        status: Status { breaks: known.breaks, ..status(&metrics, known.quorum_contact) },
         last: metrics.last_log_index,
         committed: index(&metrics.local_committed),
         applied: index(&metrics.last_applied),
@@ -262,13 +265,14 @@ async fn follow(
     let mut roles = raft.server_metrics();
     let mut led_since = None;
     loop {
-        let (now, next) = current_status(raft, sleep_state, &mut led_since);
+        let (mut now, next) = current_status(raft, sleep_state, &mut led_since);
         let still_holds =
             |agreement: SleepAgreement| (agreement.term, Some(agreement.leader.node())) == (now.term, now.leader);
         if sleep_state.agreement().is_some_and(|agreement| !still_holds(agreement)) {
             sleep_state.wake(raft);
         }
         sender.send_if_modified(|status| {
+            now.breaks = status.breaks + u64::from(status.leads() && !now.leads());
             let changed = *status != now;
             if now.is_leader && !status.is_leader && !group.is_partition() {
                 tracing::info!(%group, term = now.term, "leads the controller");

@@ -63,13 +63,16 @@ impl Cursors {
             if leads && !has_recalled {
                 has_recalled = Box::pin(self.recall(&handle)).await;
             }
+            // An entry may outlast a break, in which locks run out by no fault of their holders.
+            let breaks = status.borrow().breaks;
+            let is_unbroken = || status.borrow().breaks == breaks;
             // A failure drops the jobs, and their consumers give their messages up.
             if has_recalled && stall >= STALL_MIN {
-                has_recalled = Box::pin(self.prolong(&handle, stall)).await;
+                has_recalled = Box::pin(self.prolong(&handle, stall)).await && is_unbroken();
             }
             if has_recalled {
                 let began = Instant::now();
-                has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await;
+                has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await && is_unbroken();
                 stall = began.elapsed();
                 windows.show(&handle);
             }
