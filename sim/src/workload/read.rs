@@ -322,8 +322,8 @@ pub async fn replay(nodes: u32, history: SharedHistory, from: Duration, until: D
 
 /// Reads every partition from its log start to its high watermark. Retries until it succeeds.
 pub async fn everything(nodes: u32, history: SharedHistory) {
+    let mut reader = Reader::new(2, nodes, history.clone());
     for partition in partitions() {
-        let mut reader = Reader::new(2, nodes, history.clone());
         let start = loop {
             match reader.offset(partition, EARLIEST).await {
                 Ok(start) => break start,
