@@ -97,7 +97,6 @@ QUEUE_LOADS = {
     "6 queues, window 3,000": partial(clients.confirmed, window=3000, queues=6),
     "100 queues, window 200": partial(clients.confirmed, window=200, queues=100),
 }
-BY_LAPIN = "one queue, window 192, by lapin"
 
 # PerfTest leaves its queues behind, so the load with the most queues is the last.
 WORK_LOADS = {
@@ -208,10 +207,9 @@ TABLES = {
         extent="ran for {} s, or until a partition was drained,".format,
         kafka_version="4.4.0"),
     "queues": Table(
-        systems=[Flotilla("amqp"), Nats(), Rabbit()],
+        systems=[Flotilla("amqp"), Rabbit()],
         warm_up=[QUEUE_LOADS["6 queues, window 192"]],
-        loads=QUEUE_LOADS | {BY_LAPIN: partial(clients.lapin, window=192)},
-        left_out={BY_LAPIN: Nats.name}),
+        loads=QUEUE_LOADS | {"one queue, window 192, by lapin": partial(clients.lapin, window=192)}),
     "work": Table(
         systems=[Flotilla("amqp"), Rabbit()],
         warm_up=[WORK_LOADS["6 queues, window 192"]],
