@@ -11,8 +11,9 @@ from streams import PAGE, connect
 VALUE_BYTES = 100
 # Longer than two checks of retention.
 CLEANING_S = 90
-# Only sizes above these can grow: a log keeps its last segments, and the node's caches fill with any load.
-LOG_NOISE_MIB = 16
+# Only sizes above these can grow. A log keeps what follows its last checkpoint, and checkpoints that hold a full window
+# of deduplication keys lie far apart (`CHECKPOINT_SHARE`). The node's caches fill with any load.
+LOG_NOISE_MIB = 64
 NODE_NOISE_MIB = 256
 
 
