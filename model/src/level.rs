@@ -16,13 +16,15 @@ pub enum Level {
     V3 = 3,
     /// Values with field names, the controller's sections, and streams.
     V4 = 4,
-    /// Not released: new commands need this level.
+    /// Transactions, share groups, Redis strings, TTLs, quotas and the archive.
     V5 = 5,
+    /// Not released: new commands need this level.
+    V6 = 6,
 }
 
 impl Level {
     /// The highest level that this build reads.
-    pub const NEWEST: Level = Level::V5;
+    pub const NEWEST: Level = Level::V6;
 
     /// The value of `storage.version`.
     pub const fn number(self) -> i16 {

@@ -11,10 +11,12 @@ pub const HELLO: u16 = 15;
 pub const NODE_STATE: u16 = 16;
 /// The first peer format with named values (ADR 019).
 pub const NAMED: u16 = 17;
-/// The peer format that goes with storage level 5. Not released: new questions need this format.
+/// The peer format that goes with storage level 5.
 pub const V18: u16 = 18;
+/// The peer format that goes with storage level 6. Not released: new requests need this format.
+pub const V19: u16 = 19;
 /// The newest peer format.
-const NEWEST: u16 = V18;
+const NEWEST: u16 = V19;
 
 /// The formats that a build supports between nodes and on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -32,8 +34,10 @@ impl Formats {
     pub const BASELINE: Self = Self { oldest: BASELINE, newest: BASELINE, storage: 1 };
     /// The formats of release 0.1.0, the last without named values.
     pub const RELEASE_0_1: Self = Self { oldest: BASELINE, newest: NODE_STATE, storage: 3 };
+    /// The formats of release 0.2.0, the last without transactions.
+    pub const RELEASE_0_2: Self = Self { oldest: BASELINE, newest: NAMED, storage: 4 };
     /// The formats of the previous release, beside which this build works.
-    pub const PREVIOUS: Self = Self { oldest: BASELINE, newest: NAMED, storage: 4 };
+    pub const PREVIOUS: Self = Self { oldest: BASELINE, newest: V18, storage: 5 };
     /// The formats of this build.
     pub const OURS: Self = Self { oldest: BASELINE, newest: NEWEST, storage: STORAGE_VERSION.max };
 
@@ -53,7 +57,8 @@ mod tests {
         let build = |oldest, newest| Formats { oldest, newest, storage: 2 };
         assert_eq!(Formats::OURS.common(Formats::BASELINE), Some(14));
         assert_eq!(Formats::OURS.common(Formats::RELEASE_0_1), Some(16));
-        assert_eq!(Formats::OURS.common(Formats::PREVIOUS), Some(17));
+        assert_eq!(Formats::OURS.common(Formats::RELEASE_0_2), Some(17));
+        assert_eq!(Formats::OURS.common(Formats::PREVIOUS), Some(18));
         assert_eq!(Formats::OURS.common(build(14, NEWEST + 1)), Some(NEWEST));
         assert_eq!(build(16, 18).common(build(14, 17)), Some(17));
         assert_eq!(build(16, 18).common(build(14, 15)), None);
