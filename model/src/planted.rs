@@ -29,9 +29,8 @@ macro_rules! bugs {
 
 bugs! {
     AcknowledgeBeforeSync = "log entries are confirmed before they are synced (the default of Kafka and of NATS JetStream)",
-    LeaderRestore = "a restarted leader leads on in its old term (openraft's default; loses data with a lost unsynced tail)",
-    RestoredUnasked = "a leader that goes on after a stop in order asks nobody whether its disk is an older copy, and nobody remembers it",
-    DigestIgnored = "as LeaderRestore, and replicas do not compare the digests of their logs, so that nothing stops them",
+    SyncPositionsForgotten = "a node that restarts forgets how far the other nodes had synced, and admits an old copy of their disks",
+    DigestIgnored = "followers store an entry without its payload, and replicas do not compare the digests of their logs",
     VotesUnkept = "a voter says yes to everybody and writes nothing down: two leaders in one term, and leaders with short logs",
     VoteNotSynced = "a vote counts before it is synced (hard state not synced: the classic mistake of Raft implementations)",
     CommitWithoutQuorum = "a follower that does not answer counts as one that did (Kafka 0.8: ISR shrinks to the leader)",
@@ -59,8 +58,8 @@ bugs! {
     SleepUnasked = "a leader and its followers fall asleep whatever their logs hold, committed or not",
     DeathUnnoticed = "a sleeping replica does not notice that its leader's node has died or restarted",
     SleepThroughEntries = "entries and heartbeats do not wake a sleeping replica",
-    RestNeverEnds = "a busy replica that has stopped its ticks does not start them when its group falls silent (no heartbeat, no election)",
-    OldAnswerConfirms = "a follower's answer to an earlier request confirms a read (openraft's own proof: a paused leader finds such answers in its sockets)",
+    TimersStayOff = "a replica that wakes does not start its timers (no heartbeat, no election)",
+    OldAnswerConfirms = "a follower's answer to an earlier request confirms a read, so a leader that was replaced serves it",
     PurgeBeforeMoved = "as soon as a compaction has begun, the log is purged as if all that lives had been moved",
     MoveKeepsOldest = "compaction keeps the oldest record of a key in place of the newest",
     AbortedWinsKey = "compaction takes an aborted record for the newest of its key, and drops the committed one",

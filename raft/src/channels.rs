@@ -26,6 +26,7 @@ mod tests {
         Suite::test_mpsc_weak_sender_upgrade().await;
         Suite::test_mpsc_send().await;
         Suite::test_mpsc_send_to_closed_channel().await;
+        Suite::test_mpsc_buffer_size_range().await;
         Suite::test_mpsc_backpressure().await;
     }
 
@@ -40,6 +41,7 @@ mod tests {
         Suite::test_watch_changed_marks_as_seen().await;
         Suite::test_watch_borrow_and_update_marks_seen().await;
         Suite::test_watch_changed_returns_immediately_when_unseen().await;
+        Suite::test_watch_changed_reports_final_value_before_close().await;
         Suite::test_watch_multiple_borrow_then_changed().await;
         Suite::test_watch_wait_loop_pattern().await;
         Suite::test_watch_multiple_receivers().await;

@@ -15,7 +15,7 @@ use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId, ReplicaId, Reply};
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{Reader, Writer};
@@ -27,14 +27,13 @@ use crate::deadlines::DeadlineTimes;
 use crate::digests::StateDigest;
 use crate::gate::Gate;
 use crate::published::Published;
-use crate::reads::{Reads, Round};
+use crate::roles::RoleChanges;
 use crate::settings::QUORUM_CONTACT;
 use crate::sleep::rules::{LogStatus, Member};
 use crate::sleep::state::SleepState;
-use crate::snapshot::install::Installer;
 use crate::state_machine::Raft;
 use crate::status::{self, Mark, Metrics, Status};
-use crate::types::{Data, LogId, TypeConfig};
+use crate::types::{Data, TypeConfig};
 use crate::{Kind, ProposeError, quarantine};
 
 /// A payload that is committed and applied.
@@ -67,12 +66,10 @@ struct Inner {
     raft: Raft,
     host: Host,
     published: Arc<Published>,
-    reads: Arc<Reads>,
     confirmations: Confirmations,
     sleep_state: Arc<SleepState>,
     status: watch::Receiver<Status>,
     watcher: AbortHandle,
-    installer: Installer,
     /// Term and commit index at the previous call of [`Group::plan`].
     last_plan: Mutex<Option<(u64, u64)>>,
 }
@@ -116,13 +113,13 @@ impl Group {
         raft: Raft,
         host: Host,
         published: Arc<Published>,
-        reads: Arc<Reads>,
+        roles: RoleChanges,
         sleep_state: Arc<SleepState>,
     ) -> Self {
         let (sender, status) = watch::channel(Status::default());
         let kind = published.kind();
-        let watcher = tokio::spawn(status::watch(group, raft.clone(), published.clone(), sleep_state.clone(), sender))
-            .abort_handle();
+        let watching = status::watch(group, raft.clone(), roles, published.clone(), sleep_state.clone(), sender);
+        let watcher = tokio::spawn(watching).abort_handle();
         let last_plan = Mutex::default();
         let inner = Inner {
             group,
@@ -131,12 +128,10 @@ impl Group {
             raft,
             host,
             published,
-            reads,
             confirmations: Confirmations::default(),
             sleep_state,
             status,
             watcher,
-            installer: Installer::default(),
             last_plan,
         };
         Group { inner: Arc::new(inner) }
@@ -149,10 +144,6 @@ impl Group {
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.inner.raft
-    }
-
-    pub(crate) fn installer(&self) -> &Installer {
-        &self.inner.installer
     }
 
     pub(crate) fn last_plan(&self) -> MutexGuard<'_, Option<(u64, u64)>> {
@@ -224,9 +215,7 @@ impl Group {
     }
 
     fn propose_allowed(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
-        if self.sleep_state().note_proposal()
-            || !(self.inner.status.borrow().is_leader || self.sleep_state().is_in_doubt())
-        {
+        if self.sleep_state().note_proposal() || !self.inner.status.borrow().is_leader {
             return self.propose_now(payloads);
         }
         let group = self.clone();
@@ -243,7 +232,7 @@ impl Group {
     fn propose_now(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
         let count = payloads.len();
         let bytes = payloads.iter().map(Payload::len).sum();
-        let sending = self.inner.raft.client_write_many(payloads.into_iter().map(Data));
+        let sending = self.inner.raft.client_write_many(payloads.into_iter().map(Data), WriteOption::default());
         let results = match unconstrained(sending).now_or_never() {
             Some(Ok(results)) => results,
             Some(Err(fatal)) => return refused(count, ProposeError::Closed(fatal.to_string())),
@@ -264,7 +253,7 @@ impl Group {
         .boxed()
     }
 
-    /// Whether this replica of an idle partition has stopped its Raft ticks: it sends no heartbeats and starts no
+    /// Whether this replica of an idle partition has stopped its Raft timers: it sends no heartbeats and starts no
     /// election.
     pub fn is_asleep(&self) -> bool {
         self.sleep_state().asleep().is_some()
@@ -287,18 +276,18 @@ impl Group {
     /// # Errors
     /// `NotLeader`, or `Closed`.
     pub async fn wake(&self) -> Result<(), ProposeError> {
-        self.start_ticks();
+        self.start_timers();
         // The leader may fall asleep again while it waits for a slow quorum.
         while !self.sleep_state().note_proposal() {
             self.linearize().await?;
-            self.start_ticks();
+            self.start_timers();
             self.sleep_state().note_quorum();
         }
         Ok(())
     }
 
     /// Wakes this replica, without waiting for a quorum.
-    pub(crate) fn start_ticks(&self) {
+    pub(crate) fn start_timers(&self) {
         if self.sleep_state().wake(self.raft()) {
             tracing::debug!(group = %self.id(), "awake");
         }
@@ -327,14 +316,9 @@ impl Group {
 
     /// Stops the replica as an internal failure would. It stays stopped until the node reopens the group.
     pub async fn halt(&self) {
-        // openraft panics in later calls if its shutdown is dropped half way.
-        let (group, raft) = (self.id(), self.raft().clone());
-        let shutdown = async move {
-            if let Err(error) = raft.shutdown().await {
-                tracing::warn!(%group, %error, "a raft group ended in a panic");
-            }
-        };
-        self.inner.published.tasks.complete(shutdown).await;
+        if let Err(error) = self.raft().try_shutdown().await {
+            tracing::warn!(group = %self.id(), %error, "a raft group ended in a panic");
+        }
     }
 
     /// Watches the role and the members.
@@ -409,13 +393,12 @@ impl Group {
     }
 
     /// Whether this replica leads and knows every committed entry, so that it may report the log end. It must have
-    /// applied an entry of its own term, and in a resumed term every entry that it held before the restart.
+    /// applied an entry of its own term.
     pub fn knows_end(&self) -> bool {
         let status = self.inner.status.borrow();
         let applied = self.inner.published.last();
-        let own =
-            |id: LogId| id.leader_id.term == status.term && !self.inner.sleep_state.is_behind(status.term, id.index);
-        status.leads() && applied.is_some_and(|id| own(id) || planted::is(Bug::EndBeforeOwnTerm))
+        status.leads()
+            && applied.is_some_and(|id| id.leader_id.term == status.term || planted::is(Bug::EndBeforeOwnTerm))
     }
 
     /// Confirms leadership with a quorum (ReadIndex) and waits until every entry committed before the call is applied
@@ -424,34 +407,16 @@ impl Group {
     /// # Errors
     /// `NotLeader`, or `Closed`.
     pub async fn linearize(&self) -> Result<u64, ProposeError> {
-        if planted::is(Bug::EndWithoutQuorum) {
+        if planted::is(Bug::EndWithoutQuorum)
+            || (planted::is(Bug::OldAnswerConfirms) && self.can_propose() && self.knows_end())
+        {
             return Ok(*self.applied().borrow());
         }
-        self.inner.confirmations.next(self.clone().confirm_read().boxed()).await
+        self.inner.confirmations.next(self.clone().read_index().boxed()).await
     }
 
-    async fn confirm_read(self) -> Result<u64, ProposeError> {
-        if tokio::time::timeout(QUORUM_CONTACT, self.sleep_state().doubt_ended()).await.is_err() {
-            return Err(ProposeError::NotLeader { leader: None });
-        }
-
-        let read = self.inner.reads.begin();
-        loop {
-            let index = self.read_index().await?;
-            if self.is_confirmed(read) {
-                return Ok(index);
-            }
-        }
-    }
-
-    /// While the voters change, a read needs a majority of the old ones and of the new ones.
-    fn is_confirmed(&self, read: Round) -> bool {
-        let voter_sets = status::voter_sets(self.raft());
-        voter_sets.iter().all(|voters| self.inner.reads.is_confirmed(read, self.replica(), voters))
-    }
-
-    /// openraft's ReadIndex, which sends a round of heartbeats. Its success alone proves nothing (`reads`).
-    async fn read_index(&self) -> Result<u64, ProposeError> {
+    /// openraft's ReadIndex, which sends a round of heartbeats.
+    async fn read_index(self) -> Result<u64, ProposeError> {
         // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
         // change.
         let patient = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(QUORUM_CONTACT);

@@ -2,7 +2,7 @@
 //! Invariants: a group is open at most once; only replicas of revision 1 found a group, and only on an unused log.
 
 mod requests;
-mod resume;
+mod restart;
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +15,19 @@ use parking_lot::{Mutex, RwLock};
 use storage::{Reader, Writer};
 use tokio::time::Instant;
 
+use self::restart::{FirstCampaign, PreviousLeaderships};
 use crate::fairness::LogWatch;
 use crate::gate::Gate;
 use crate::group::Host;
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
+use crate::roles::RoleChanges;
 use crate::settings;
 use crate::sleep::rules::ClusterView;
-use crate::sleep::state::{NeedsCheck, Resumed, SleepState};
+use crate::sleep::state::{NeedsCheck, SleepState};
 use crate::state_machine::{Raft, StateMachine};
 use crate::throttle::Throttle;
-use crate::types::Position;
 use crate::window::Windows;
 use crate::{Error, Group, Kind, Options, Terms, Transport, owner, quarantine};
 
@@ -48,25 +49,7 @@ struct Inner {
     view: RwLock<Arc<ClusterView>>,
     needs_check: Arc<NeedsCheck>,
     woken: Mutex<BTreeMap<GroupId, Instant>>,
-    resumable: Mutex<ResumableTerms>,
-}
-
-/// Tracks the terms that this node's partition leaders may resume after a clean shutdown.
-#[derive(Default)]
-struct ResumableTerms {
-    /// The groups that this process has opened.
-    begun: BTreeSet<GroupId>,
-    /// The term of each partition that this node led when it closed the partition, in this process or the previous one.
-    /// Opening the partition removes its entry.
-    closed: Terms,
-}
-
-impl ResumableTerms {
-    /// Forgets a destroyed replica.
-    fn forget(&mut self, group: GroupId) {
-        self.begun.remove(&group);
-        self.closed.remove(&group);
-    }
+    previous_leaderships: Mutex<PreviousLeaderships>,
 }
 
 /// A group that is open, or reserved while it opens or closes.
@@ -93,31 +76,11 @@ impl Drop for Reservation<'_> {
     }
 }
 
-impl Inner {
-    /// After a clean shutdown a leader may resume its term without an election, once. After a crash it must not: its
-    /// disk may lack entries that followers already have, and it would write different ones at the same index. The
-    /// stored vote does not suffice as proof, since it outlasts a crash followed by a clean shutdown.
-    /// Returns the term to resume, and whether to wait for another node that may resume.
-    fn resumes(&self, group: GroupId, kind: Kind, me: ReplicaId, log: &LogStore) -> (Option<u64>, bool) {
-        let mut led = self.resumable.lock();
-        let is_first = led.begun.insert(group);
-        let closed = led.closed.remove(&group);
-        drop(led);
-        if !is_first || self.options.resumes.is_none() || kind != Kind::Partition {
-            return (None, false);
-        }
-        match log.leader() {
-            Some((term, leader)) if leader == me => (closed.filter(|closed| *closed == term), false),
-            other => (None, other.is_some()),
-        }
-    }
-}
-
 impl RaftGroups {
     /// Hosts groups on one store and one transport.
     pub fn new(options: Options, writer: Writer, reader: Reader, transport: Arc<dyn Transport>) -> Self {
         let throttle = Arc::new(Throttle::new(options.catch_up_bytes_per_second));
-        let led = ResumableTerms { closed: options.resumes.clone().unwrap_or_default(), ..ResumableTerms::default() };
+        let previous_leaderships = Mutex::new(PreviousLeaderships::new(options.led_at_shutdown.clone()));
         let inner = Inner {
             options,
             writer,
@@ -130,7 +93,7 @@ impl RaftGroups {
             view: RwLock::default(),
             needs_check: Arc::default(),
             woken: Mutex::default(),
-            resumable: Mutex::new(led),
+            previous_leaderships,
         };
         RaftGroups { inner: Arc::new(inner) }
     }
@@ -197,27 +160,27 @@ impl RaftGroups {
             if !campaigns && !founders.is_empty() {
                 log.found(&founders).await.map_err(quarantined)?;
             }
-            let (term, waits) = self.inner.resumes(group, kind, replica, &log);
-            // Every leader begins its term with an entry, so a log that ends in another term cannot be resumed.
-            let last = last.as_ref().map(Position::from).filter(|last| Some(last.term) == term);
-            let resumed = last.map(|last| Resumed { last });
-            let config = settings::config(kind, resumed.is_some()).map_err(|error| stopped(&error))?;
-            let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone(), resumed));
+            let first_campaign = match kind {
+                Kind::Partition => self.inner.previous_leaderships.lock().open(group, replica, &log),
+                Kind::Controller | Kind::Coordinator => FirstCampaign::AfterElectionTimeout,
+            };
+            let config =
+                settings::config(kind, first_campaign == FirstCampaign::Immediate).map_err(|error| stopped(&error))?;
+            let sleep_state = Arc::new(SleepState::new(group, self.inner.needs_check.clone()));
             let network = self.network(group, replica, &published, &sleep_state);
-            let reads = network.reads.clone();
+            let members_written = log.members_written();
+            let log = log.paced_by(published.index());
             let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
             let raft = raft.map_err(|error| stopped(&error))?;
-            if waits {
-                resume::expect_leader(&raft, &published.tasks);
+            if first_campaign == FirstCampaign::Postponed {
+                restart::expect_leader(raft.clone(), sleep_state.clone(), &published.tasks);
             }
             if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
                 tracing::info!(%group, %error, "the group is founded already");
             }
             let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
-            let opened = Group::new(group, replica, raft, host, published, reads, sleep_state);
-            if let Some(resumed) = resumed {
-                opened.spawn(self.clone().resume(opened.clone(), resumed));
-            }
+            let roles = RoleChanges::new(&raft, members_written);
+            let opened = Group::new(group, replica, raft, host, published, roles, sleep_state);
             reservation.becomes = Some(opened.clone());
             Ok(opened)
         })
@@ -235,7 +198,6 @@ impl RaftGroups {
             group,
             replica,
             published: published.clone(),
-            reads: Arc::default(),
             sleep_state: sleep_state.clone(),
             throttle: self.inner.throttle.clone(),
             windows: self.inner.windows.clone(),
@@ -288,8 +250,9 @@ impl RaftGroups {
             let mark = self.get(group).filter(|open| open.kind() == Kind::Partition).map(|open| open.mark());
             let _reservation = self.shut_down(group).await?;
             self.settled(group).await?;
-            let led = mark.filter(|mark| mark.is_leader && !mark.stopped);
-            self.inner.resumable.lock().closed.extend(led.map(|mark| (group, mark.term)));
+            if let Some(mark) = mark.filter(|mark| mark.is_leader && !mark.stopped) {
+                self.inner.previous_leaderships.lock().close(group, mark.term);
+            }
             Ok(())
         })
     }
@@ -315,7 +278,7 @@ impl RaftGroups {
                 other => other?,
             };
             self.settled(group).await?;
-            self.inner.resumable.lock().forget(group);
+            self.inner.previous_leaderships.lock().forget(group);
             owner::destroy(&self.inner.writer, &self.inner.reader, group, replica).await
         })
     }
@@ -347,10 +310,11 @@ impl RaftGroups {
         self.inner.writer.below(limit).await;
     }
 
-    /// The terms that the next process may resume. `None` unless all groups are closed and the store has not failed.
-    pub fn resumable_terms(&self) -> Option<Terms> {
+    /// [`Options::led_at_shutdown`] for the next process. `None` unless all groups are closed and the store has not
+    /// failed.
+    pub fn led_at_shutdown(&self) -> Option<Terms> {
         let at_rest = self.inner.open.lock().is_empty() && self.inner.writer.closed().borrow().is_none();
-        at_rest.then(|| self.inner.resumable.lock().closed.clone())
+        at_rest.then(|| self.inner.previous_leaderships.lock().terms())
     }
 }
 

@@ -22,7 +22,8 @@ mod owner;
 mod published;
 mod purge;
 mod quarantine;
-mod reads;
+mod read_ahead;
+mod roles;
 mod settings;
 mod sleep;
 mod snapshot;
@@ -84,9 +85,8 @@ pub struct Options {
     pub quiesce_after: Option<Duration>,
     /// Bytes per second that this node sends to learners; 0: no limit.
     pub catch_up_bytes_per_second: u64,
-    /// After a clean shutdown, the terms that this node's partition leaders may resume without an election. `None`
-    /// after a crash.
-    pub resumes: Option<Terms>,
+    /// After a clean shutdown, the partitions that this node led, with their terms. `None` after a crash.
+    pub led_at_shutdown: Option<Terms>,
     /// Is told of the writes to partitions.
     pub fairness: Arc<Fairness>,
 }

@@ -9,16 +9,17 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use model::{GroupId, ReplicaId};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use parking_lot::Mutex;
 use storage::{Closed, Done, Reader, Row, RowKind, Writer, codec};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::fairness::LogWatch;
+use crate::read_ahead::ReadAhead;
 use crate::settings::FRAME_BYTES;
 use crate::types::{
     Ballot, Entry, EntryPayload, LogId, Membership, Position, SMALL_BYTES_MAX, TypeConfig, Vote, from_stored, invalid,
@@ -33,6 +34,9 @@ pub(crate) struct LogStore {
     reader: Reader,
     marks: Arc<Mutex<Marks>>,
     watch: Option<LogWatch>,
+    /// The applied index of the group's state machine.
+    applied: Option<watch::Receiver<u64>>,
+    members_written: Arc<Notify>,
 }
 
 /// The small rows of the group, as last written.
@@ -101,11 +105,23 @@ impl LogStore {
             committed: committed.map(LogId::from),
             purged: purged.map(LogId::from),
         };
-        Ok(LogStore { group, writer, reader, marks: Arc::new(Mutex::new(marks)), watch: None })
+        let marks = Arc::new(Mutex::new(marks));
+        Ok(LogStore { group, writer, reader, marks, watch: None, applied: None, members_written: Arc::default() })
     }
 
     pub(crate) fn watched(self, watch: Option<LogWatch>) -> Self {
         Self { watch, ..self }
+    }
+
+    /// Reads a range for the state machine only when `applied` has reached the range.
+    pub(crate) fn paced_by(self, applied: watch::Receiver<u64>) -> Self {
+        Self { applied: Some(applied), ..self }
+    }
+
+    /// Is notified of each write that can change the members: a membership entry, a truncation, and the purge that
+    /// follows the installation of a snapshot.
+    pub(crate) fn members_written(&self) -> Arc<Notify> {
+        self.members_written.clone()
     }
 
     fn marks(&self) -> Marks {
@@ -206,21 +222,29 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(all)
     }
 
-    /// Reads lazily, so that applying a long range never holds all of it in memory.
+    /// Reads a committed range for the state machine, the only user of this method. `read_ahead` bounds its memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (from, to) = bounds(&range);
-        let start = (self.clone(), from, VecDeque::new());
-        Box::pin(futures::stream::try_unfold(start, move |(store, mut from, mut ready)| async move {
+        if let Some(applied) = &mut self.applied {
+            // Otherwise openraft would read up to 1,024 ranges while apply is paused. An error means that the state
+            // machine is gone.
+            drop(applied.wait_for(|applied| applied + 1 >= from).await);
+        }
+
+        let start = (&*self, from, VecDeque::new());
+        let entries = futures::stream::try_unfold(start, move |(store, mut from, mut ready)| async move {
             if ready.is_empty() && from < to {
                 ready = VecDeque::from(store.read(from, to, FRAME_BYTES).await?);
             }
             let next: Option<Entry> = ready.pop_front();
             from = next.as_ref().map_or(to, |entry| entry.log_id.index + 1);
             Ok(next.map(|entry| (entry, (store, from, ready))))
-        }))
+        });
+        let mut read_ahead = ReadAhead::default();
+        Box::pin(entries.map_ok(move |entry| read_ahead.admit(entry)))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
@@ -276,7 +300,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
+        let report_members = |entry: &Entry| {
+            if matches!(entry.payload, EntryPayload::Membership(_)) {
+                self.members_written.notify_one();
+            }
+        };
+        let entries: Vec<_> = entries.into_iter().inspect(report_members).map(to_stored).collect();
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
         let note_durable = self.watch.as_mut().and_then(|watch| watch.begin(bytes));
         let done: Done = Box::new(move |result| {
@@ -291,12 +320,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         self.writer.truncate_after(self.group, last_log_id.map(|id| id.index), unwatched());
+        self.members_written.notify_one();
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.writer.purge(self.group, log_id.index, vec![purge_mark(self.group, &log_id)], unwatched());
         self.set_marks(|marks| marks.purged = Some(log_id));
+        self.members_written.notify_one();
         Ok(())
     }
 }

@@ -15,14 +15,15 @@ use model::{GroupId, ReplicaId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::published::Published;
-use crate::reads::Reads;
-use crate::settings::{APPEND_DEADLINE, FRAMES_IN_FLIGHT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
+use crate::settings::{
+    APPEND_DEADLINE, FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE,
+};
 use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
@@ -37,7 +38,7 @@ const NOT_OPEN_PAUSE: Duration = Duration::from_millis(25);
 const WINDOWED_BYTES_MIN: usize = 16 << 10;
 
 type RpcError = RPCError<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type AppendResult = Result<openraft::raft::AppendResult<TypeConfig>, RpcError>;
 
 /// Makes the connections of one replica of one group.
 pub(crate) struct Network {
@@ -45,7 +46,6 @@ pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
     pub(crate) published: Arc<Published>,
-    pub(crate) reads: Arc<Reads>,
     pub(crate) sleep_state: Arc<SleepState>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) windows: Arc<Windows>,
@@ -60,7 +60,6 @@ pub(crate) struct Peer {
     to: ReplicaId,
     appends: Lane,
     published: Arc<Published>,
-    reads: Arc<Reads>,
     sleep_state: Arc<SleepState>,
     throttle: Arc<Throttle>,
     window: Window,
@@ -75,7 +74,6 @@ impl Network {
             to,
             appends,
             published: self.published.clone(),
-            reads: self.reads.clone(),
             sleep_state: self.sleep_state.clone(),
             throttle: self.throttle.clone(),
             window: self.windows.of(to.node()),
@@ -126,18 +124,13 @@ impl Peer {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
-        let follower = self.to;
-        let reads = self.reads.clone();
-        let round = reads.round();
-        let sent = self.send(self.appends, RPCTypes::AppendEntries, APPEND_DEADLINE, Call::Append(head), body);
+        let timeout = if self.appends == Lane::Control { HEARTBEAT_TIMEOUT } else { APPEND_DEADLINE };
+        let sent = self.send(self.appends, RPCTypes::AppendEntries, timeout, Call::Append(head), body);
         async move {
             let answer = match sent.await {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Answer::Appended,
                 answer => answer?,
             };
-            if matches!(answer, Answer::Appended | Answer::Conflict) {
-                reads.note_accepted(follower, round);
-            }
             append_result(answer, previous, last)
         }
     }
@@ -209,8 +202,8 @@ fn unexpected(answer: &Answer) -> RpcError {
 fn append_result(answer: Answer, previous: Option<LogId>, last: Option<LogId>) -> AppendResult {
     match (answer, previous) {
         (Answer::Appended, _) => Ok(Ok(last)),
-        (Answer::Conflict, Some(previous)) => Ok(Err(StreamAppendError::Conflict(previous))),
-        (Answer::HigherVote(vote), _) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
+        (Answer::Conflict, Some(previous)) => Ok(Err(AppendError::Conflict { log_id: previous, hint: None })),
+        (Answer::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote.into()))),
         (other, _) => Err(unexpected(&other)),
     }
 }
@@ -218,12 +211,8 @@ fn append_result(answer: Answer, previous: Option<LogId>, last: Option<LogId>) -
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = Bytes;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        self.append(request).await.map(AppendEntriesResponse::from)
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _option: RPCOption) -> AppendResult {
+        self.append(request).await
     }
 
     fn stream_append<'s, S>(
@@ -387,14 +376,12 @@ mod tests {
     /// The client of `group` for node 2.
     fn peer(transport: &Arc<Slow>, windows: &Arc<Windows>, group: GroupId) -> Peer {
         let published = Arc::new(Published::new(State::new(Machine::Partition(Box::default())), watch::channel(()).1));
-        let sleep_state = Arc::new(SleepState::new(group, Arc::default(), None));
+        let sleep_state = Arc::new(SleepState::new(group, Arc::default()));
         let transport = transport.clone();
         let windows = windows.clone();
         let throttle = Arc::new(Throttle::new(0));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
-        let reads = Arc::default();
-        let network =
-            Network { transport, group, replica: replica(1), published, reads, sleep_state, throttle, windows };
+        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttle, windows };
         network.peer(replica(2), Lane::Append)
     }
 
@@ -466,6 +453,15 @@ mod tests {
         let mut controller = send(controller, WINDOW_BYTES, 9, 1).await;
         let _ = (live.next().now_or_never(), even.next().now_or_never(), controller.next().now_or_never());
         assert_eq!(transport.in_flight(), [3, 3, 4, GroupId::CONTROLLER.0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_heartbeat_times_out_before_the_lease_expires() {
+        let transport = Arc::<Slow>::default();
+        let peer = Peer { appends: Lane::Control, ..peer(&transport, &Arc::default(), GroupId(1)) };
+        let lease_left = crate::settings::ELECTION_MAX - crate::settings::HEARTBEAT;
+        let response = tokio::time::timeout(lease_left, peer.append(request(1, false, 1))).await;
+        assert!(matches!(response, Ok(Err(RPCError::Timeout(_)))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,11 +15,11 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(200);
 pub(crate) const ELECTION_MIN: Duration = Duration::from_millis(400);
 /// Longest wait before an election; openraft's leader lease is the same.
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(600);
-/// A leader needs no ticks while every member has acknowledged a request that was sent within this time. The ticks
-/// are back before a heartbeat is due.
-pub(crate) const LEADER_REST: Duration = Duration::from_millis(100);
-/// A follower needs no ticks for this long after a request of its leader. They are back before an election is due.
-pub(crate) const FOLLOWER_REST: Duration = Duration::from_millis(300);
+/// A partition's leader skips the heartbeat to a follower that has acknowledged a request sent within this time.
+const HEARTBEAT_MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// openraft sends a follower one heartbeat at a time, and waits for the response without a limit. With this timeout,
+/// the heartbeat after a lost one still renews the lease.
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Deadline of the requests that are sent outside openraft.
 pub(crate) const RPC_DEADLINE: Duration = Duration::from_secs(2);
 /// Deadline of an append, longer than a connection may stay silent. A follower on a live connection is only slow, and
@@ -38,6 +38,8 @@ pub(crate) const CAUGHT_UP_BYTES: u64 = 1 << 20;
 pub(crate) const FRAME_BYTES: usize = 1 << 20;
 /// Append frames in flight to one follower of one group.
 pub(crate) const FRAMES_IN_FLIGHT: usize = 16;
+/// Bytes of committed entries that wait in memory for one group's state machine, plus at most one entry.
+pub(crate) const READ_AHEAD_BYTES: usize = 4 << 20;
 /// Entries between two snapshots of the controller. Few, because a start replays the entries after the snapshot, and
 /// they can be costly to apply.
 const CONTROLLER_SNAPSHOT_ENTRIES: u64 = 1_000;
@@ -48,8 +50,9 @@ pub(crate) const SNAPSHOT_BYTES: u64 = 16 << 20;
 /// Entries that a controller or coordinator keeps below its snapshot, for followers that lag a little.
 const ENTRIES_BEHIND_SNAPSHOT: u64 = 1_000;
 
-/// openraft's configuration for a group of `kind`. With `resumes`, the leader keeps its term after a restart.
-pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft::ConfigError> {
+/// openraft's configuration for a group of `kind`. With `campaigns_at_start`, a former leader starts an election
+/// immediately.
+pub(crate) fn config(kind: Kind, campaigns_at_start: bool) -> Result<Arc<Config>, openraft::ConfigError> {
     let (snapshot_policy, max_in_snapshot_log_to_keep) = match kind {
         Kind::Partition if planted::is(Bug::PurgeByDefault) => (SnapshotPolicy::LogsSinceLast(50), 10),
         Kind::Partition => (SnapshotPolicy::Never, u64::MAX),
@@ -59,7 +62,7 @@ pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft:
     let config = Config {
         cluster_name: "flotilla".to_owned(),
         heartbeat_interval: HEARTBEAT.as_millis() as u64,
-        heartbeat_min_interval: None,
+        heartbeat_min_interval: (kind == Kind::Partition).then_some(HEARTBEAT_MIN_INTERVAL.as_millis() as u64),
         election_timeout_min: ELECTION_MIN.as_millis() as u64,
         election_timeout_max: ELECTION_MAX.as_millis() as u64,
         install_snapshot_timeout: SNAPSHOT_DEADLINE.as_millis() as u64,
@@ -70,10 +73,8 @@ pub(crate) fn config(kind: Kind, resumes: bool) -> Result<Arc<Config>, openraft:
         enable_pre_vote: Some(true),
         // A follower that lost entries votes all the same, so the leader sends them again, with a warning (ADR 005).
         allow_log_reversion: Some(true),
-        enable_leader_restore: Some(resumes || planted::is(Bug::LeaderRestore) || planted::is(Bug::DigestIgnored)),
-        // The default takes 148 KB per replica, for statistics that are not compiled in.
-        log_stage_capacity: Some(1),
-        backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+        enable_leader_restore: Some(campaigns_at_start),
+        backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         ..Config::default()
     };
     config.validate().map(Arc::new)
@@ -89,7 +90,7 @@ mod tests {
         let defaults = Config::default();
         for kind in [Kind::Partition, Kind::Controller, Kind::Coordinator] {
             let config = config(kind, false).unwrap();
-            assert_eq!(config.enable_leader_restore, Some(false), "loses data after a lost unsynced tail");
+            assert_eq!(config.enable_leader_restore, Some(false), "else a crash loop raises terms without a pre-vote");
             assert_eq!(config.allow_log_reversion, Some(true), "else a follower that lost entries stays behind");
             assert_eq!(config.enable_pre_vote, Some(true), "else a flapping node deposes leaders");
             assert_ne!(defaults.enable_leader_restore, Some(false), "the reason for this test is gone");

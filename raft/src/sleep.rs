@@ -1,4 +1,4 @@
-//! Idle partitions stop their Raft ticks (docs/adr/006). `rules` decides when, and `state` holds what one replica has
+//! Idle partitions stop their Raft timers (docs/adr/006). `rules` decides when, and `state` holds what one replica has
 //! agreed to; `groups/sleep` applies both to the groups of a node.
 
 pub(crate) mod rules;

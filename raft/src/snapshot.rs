@@ -4,7 +4,8 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod image_codec;
-pub(crate) mod install;
+#[cfg(test)]
+mod install_tests;
 pub(crate) mod shard_codec;
 
 use std::io;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,19 +17,20 @@ use model::planted::{self, Bug};
 use model::{Effect, GroupId, Out, Reply, Write};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use serde::{Deserialize, Serialize};
-use storage::{Reader, Row, RowKind, Writer, codec};
+use storage::{LogEntry, Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
 use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
+use crate::settings::FRAME_BYTES;
 use crate::snapshot::checkpoint::{self, Checkpoints};
 use crate::snapshot::{SnapshotBuilder, Snapshots, Source};
 use crate::types::{
     EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
     invalid, to_payload,
 };
-use crate::{Effects, Kind, quarantine};
+use crate::{Effects, Kind, quarantine, read_ahead};
 
 /// Entries applied under one lock and stored in one batch.
 const RUN_ENTRIES: usize = 256;
@@ -304,8 +306,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut runs = entries.ready_chunks(RUN_ENTRIES);
         while let Some(run) = runs.next().await {
-            let _applying = self.published.applying.lock().await;
-            self.apply_run(run.into_iter().collect::<Result<_, _>>()?)?;
+            let mut waiting = run.into_iter().collect::<io::Result<Vec<_>>>()?;
+            while !waiting.is_empty() {
+                let loaded = read_ahead::take_loaded(&mut waiting, |indexes| self.read_entries(indexes)).await?;
+                let _applying = self.published.applying.lock().await;
+                self.apply_run(loaded)?;
+            }
         }
         Ok(())
     }
@@ -366,11 +372,25 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 impl StateMachine {
+    async fn read_entries(&self, indexes: Range<u64>) -> io::Result<Vec<LogEntry>> {
+        let entries = self.snapshots.reader.entries(self.group, indexes.start, indexes.end, FRAME_BYTES).await;
+        entries.map_err(|error| failed(&error))
+    }
+
     async fn install_whole(&self, kind: Kind, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {
-        let rows = self.snapshots.rows(meta, snapshot.clone());
+        let mut rows = self.snapshots.rows(meta, snapshot.clone());
         let machine = Machine::decode_whole(kind, &snapshot)?;
         let (done, wait) = awaited();
-        self.snapshots.writer.put(rows, done);
+        let log_end = self.snapshots.reader.last(self.group).map_err(|error| failed(&error))?;
+        match meta.last_log_id.zip(log_end) {
+            // openraft purges in a later write. After a crash between the two, it would not notice the gap behind a log
+            // that ends in a later term than the snapshot.
+            Some((last, (end_index, _))) if end_index < last.index => {
+                rows.push(purge_mark(self.group, &last));
+                self.snapshots.writer.purge(self.group, last.index, rows, done);
+            }
+            _ => self.snapshots.writer.put(rows, done),
+        }
         wait.await?;
         Ok(State { last: meta.last_log_id, members: meta.last_membership.clone(), ..State::new(machine) })
     }

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::published::Published;
+use crate::roles::RoleChanges;
 use crate::settings::{ELECTION_MAX, QUORUM_CONTACT};
 use crate::sleep::rules::{LogStatus, Member, SleepAgreement};
 use crate::sleep::state::SleepState;
@@ -114,11 +115,6 @@ pub(crate) fn mark(raft: &Raft) -> Mark {
     }
 }
 
-/// The voters in openraft's server metrics: one set, or two in a joint configuration.
-pub(crate) fn voter_sets(raft: &Raft) -> Vec<BTreeSet<ReplicaId>> {
-    raft.server_metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
-}
-
 /// The replica's log status and, on a leader, the progress of the other members. The status names no leader during a
 /// membership change, which keeps the group awake.
 pub(crate) fn log_status(raft: &Raft) -> (LogStatus, Vec<Member>) {
@@ -165,14 +161,6 @@ pub(crate) fn has_lease(raft: &Raft) -> bool {
     is_alone || acked_ago(&metrics).is_some_and(|ago| ago + PROPOSAL_WAY < ELECTION_MAX)
 }
 
-/// On a leader: whether every other member has acknowledged a request that was sent within `time`.
-pub(crate) fn is_acknowledged_within(raft: &Raft, time: Duration) -> bool {
-    let receiver = raft.metrics();
-    let metrics = receiver.borrow_watched();
-    let Some(acknowledged) = &metrics.heartbeat else { return false };
-    acknowledged.iter().all(|(member, sent)| *member == metrics.id || sent.is_some_and(|at| at.elapsed() < time))
-}
-
 fn acked_ago(metrics: &RaftMetrics) -> Option<Duration> {
     metrics.last_quorum_acked.map(|at| at.elapsed())
 }
@@ -186,7 +174,7 @@ fn status(metrics: &RaftMetrics, contact: bool) -> Status {
         quorum_contact: contact,
         breaks: 0,
         voters: membership.voter_ids().collect(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
         stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
     }
 }
@@ -201,7 +189,7 @@ fn take_role(now: &mut Status, raft: &Raft) {
     now.term = now.term.max(roles.vote.leader_id.term);
     now.is_leader = roles.state == ServerState::Leader;
     now.voters = membership.voter_ids().collect();
-    now.learners = membership.learner_ids().collect();
+    now.learners = membership.non_write_voter_ids().collect();
 }
 
 pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
@@ -227,11 +215,12 @@ pub(crate) fn metrics(raft: &Raft, known: Status) -> Metrics {
 pub(crate) async fn watch(
     group: GroupId,
     raft: Raft,
+    roles: RoleChanges,
     published: Arc<Published>,
     sleep_state: Arc<SleepState>,
     sender: watch::Sender<Status>,
 ) {
-    let following = AssertUnwindSafe(follow(group, &raft, &published, &sleep_state, &sender)).catch_unwind();
+    let following = AssertUnwindSafe(follow(group, &raft, roles, &published, &sleep_state, &sender)).catch_unwind();
     let has_panicked = tokio::select! {
         biased;
         () = published.tasks.panicked() => true,
@@ -258,11 +247,11 @@ pub(crate) async fn watch(
 async fn follow(
     group: GroupId,
     raft: &Raft,
+    mut roles: RoleChanges,
     published: &Arc<Published>,
     sleep_state: &SleepState,
     sender: &watch::Sender<Status>,
 ) {
-    let mut roles = raft.server_metrics();
     let mut led_since = None;
     loop {
         let (mut now, next) = current_status(raft, sleep_state, &mut led_since);
@@ -271,6 +260,7 @@ async fn follow(
         if sleep_state.agreement().is_some_and(|agreement| !still_holds(agreement)) {
             sleep_state.wake(raft);
         }
+        let follows_leader = now.leader.is_some() && !now.is_leader;
         sender.send_if_modified(|status| {
             now.breaks = status.breaks + u64::from(status.leads() && !now.leads());
             let changed = *status != now;
@@ -282,7 +272,7 @@ async fn follow(
         });
         tokio::select! {
             biased;
-            changed = roles.changed() => if changed.is_err() { break },
+            changed = roles.next(follows_leader) => if changed.is_err() { break },
             () = published.snapshot_due.notified() => {
                 published.tasks.spawn(snapshot_and_purge(group, raft.clone(), published.clone()));
             }
@@ -334,18 +324,13 @@ fn current_status(
         }
     };
     *led_since = Some((now.term, since));
-    if sleep_state.is_in_doubt() {
-        now.quorum_contact = false;
-        return (now, None);
-    }
     // While the leader sleeps, the heartbeats between nodes show whether it has a quorum.
     if now.voters.len() <= 1 || sleep_state.agreement().is_some() {
         return (now, None);
     }
     let since = sleep_state.woken().map_or(since, |woken| since.max(woken));
-    // Winning an election counts as quorum contact. Resuming a term does not.
-    let unheard = if sleep_state.is_resumed(now.term) { QUORUM_CONTACT } else { since.elapsed() };
-    let silent = acked_ago(&metrics).map_or(unheard, |ago| ago.min(since.elapsed()));
+    // Winning an election counts as quorum contact.
+    let silent = acked_ago(&metrics).map_or(since.elapsed(), |ago| ago.min(since.elapsed()));
     let left = QUORUM_CONTACT.saturating_sub(silent);
     now.quorum_contact = left > Duration::ZERO;
     (now, Some(Instant::now() + left.max(CONTACT_TICK)))

@@ -4,17 +4,14 @@
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
-use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio::task::JoinHandle;
-use tokio::task::coop::{Unconstrained, unconstrained};
 
 use crate::channels;
 
@@ -44,15 +41,6 @@ impl Tasks {
         tokio::spawn(self.adopt(watched))
     }
 
-    /// Awaits `work`. If the caller is dropped first, the rest of it runs in a task.
-    pub(crate) async fn complete(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let mut unfinished = Unfinished { tasks: self, work: Some(Box::pin(work)) };
-        if let Some(work) = &mut unfinished.work {
-            work.await;
-        }
-        unfinished.work = None;
-    }
-
     /// How often the tasks have been polled.
     pub(crate) fn wake_ups(&self) -> u64 {
         self.wake_ups.load(Relaxed)
@@ -69,19 +57,6 @@ impl Tasks {
     }
 }
 
-struct Unfinished<'a> {
-    tasks: &'a Tasks,
-    work: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-}
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        if let Some(work) = self.work.take().filter(|_| !std::thread::panicking() && Handle::try_current().is_ok()) {
-            self.tasks.spawn(work);
-        }
-    }
-}
-
 /// openraft's re-export, which spares a direct dependency on its runtime crate.
 #[allow(deprecated)]
 type Tokio = openraft::impls::TokioRuntime;
@@ -92,8 +67,7 @@ pub(crate) struct Runtime(Tokio);
 
 impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
-    /// A call joins a core that has failed, and must not yield meanwhile: if it is dropped there, later calls panic.
-    type JoinHandle<T: Send + 'static> = Unconstrained<JoinHandle<T>>;
+    type JoinHandle<T: Send + 'static> = JoinHandle<T>;
     type Sleep = tokio::time::Sleep;
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = tokio::time::error::Elapsed;
@@ -109,11 +83,11 @@ impl AsyncRuntime for Runtime {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        unconstrained(match CURRENT.try_with(Tasks::clone) {
+        match CURRENT.try_with(Tasks::clone) {
             Ok(tasks) => tasks.spawn(future),
             // The task serves one request, whose caller sees it fail.
             Err(_) => tokio::spawn(future),
-        })
+        }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -31,11 +31,11 @@ pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<leader_id_std::LeaderId<u64, ReplicaId>>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, EntryPayload>;
-pub(crate) type EntryPayload = openraft::EntryPayload<Data, ReplicaId, ()>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Data, Membership>;
 pub(crate) type Membership = openraft::Membership<ReplicaId, ()>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, ReplicaId, ()>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaId, ()>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, ReplicaId, (), bytes::Bytes>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, bytes::Bytes>;
 
 /// A proposed payload. It prints only its size, so that records never reach the node's log output.
 #[derive(Clone)]

@@ -43,7 +43,7 @@ pub(crate) enum Call {
     },
     /// The leader asks a follower to sleep.
     Sleep(SleepAgreement),
-    /// Asks a sleeping replica to start its ticks.
+    /// Asks a sleeping replica to start its timers.
     Wake,
 }
 
@@ -202,7 +202,11 @@ impl Append {
                 return Err(invalid("append", format_args!("entry {} ends after the frame", at.index)));
             }
             let payload = Payload::from_bytes(body.split_to(bytes as usize)).map_err(|e| invalid("entry", e))?;
-            entries.push(Entry::new(log_id(at.term, at.index), from_payload(payload)?));
+            let payload = match from_payload(payload)? {
+                EntryPayload::Normal(_) if planted::is(Bug::DigestIgnored) && at.index == 100 => EntryPayload::Blank,
+                payload => payload,
+            };
+            entries.push(Entry::new(log_id(at.term, at.index), payload));
         }
         if !body.is_empty() {
             return Err(invalid("append", format_args!("{} bytes after the last entry", body.len())));
@@ -221,15 +225,20 @@ impl From<&VoteRequest<TypeConfig>> for Candidacy {
         Candidacy {
             candidate: Ballot::from(&request.vote),
             last: position(&request.last_log_id),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
-impl From<Candidacy> for VoteRequest<TypeConfig> {
-    fn from(candidacy: Candidacy) -> Self {
-        let mut request = VoteRequest::new(candidacy.candidate.into(), candidacy.last.map(LogId::from));
-        request.leadership_transfer = candidacy.transfer;
+impl Candidacy {
+    /// The request for a voter that follows `leader`. In a leadership transfer, openraft ignores the lease of the
+    /// leader that the request names. Our message has only a flag, but a transfer always comes from the leader of the
+    /// term before the candidate's.
+    pub(crate) fn into_raft(self, leader: Option<Ballot>) -> VoteRequest<TypeConfig> {
+        let has_transferred =
+            |leader: &Ballot| self.transfer && leader.term.checked_add(1) == Some(self.candidate.term);
+        let mut request = VoteRequest::new(self.candidate.into(), self.last.map(LogId::from));
+        request.leadership_transfer_from = leader.filter(has_transferred).map(Ballot::into);
         request
     }
 }

@@ -93,3 +93,13 @@ fn lengths_that_lie_are_refused() {
     huge.entries[0].bytes = u64::MAX;
     assert!(huge.into_raft(whole).is_err());
 }
+
+#[test]
+fn a_transfer_overrides_only_the_lease_of_the_previous_terms_leader() {
+    let overridden = |term, transfer| {
+        let candidate = Ballot { term, replica: replica(3), committed: false };
+        Candidacy { candidate, last: None, transfer }.into_raft(Some(ballot())).leadership_transfer_from
+    };
+    assert_eq!(overridden(8, true), Some(ballot().into()));
+    assert_eq!([overridden(8, false), overridden(7, true), overridden(9, true)], [None; 3]);
+}

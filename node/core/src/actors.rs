@@ -99,11 +99,11 @@ impl Tree {
         failover::leave(&self.router).await;
     }
 
-    /// Stops all actors. Returns the terms that this node may resume, if every Raft group is closed and synced.
+    /// Stops all actors. Returns the partitions that this node led, if every Raft group is closed and synced.
     pub async fn stop(mut self) -> Option<raft::Terms> {
         self.end_helpers();
         let _already_stopped = self.root.stop_and_wait(None, Some(STOP)).await;
-        self.groups.resumable_terms()
+        self.groups.led_at_shutdown()
     }
 }
 

@@ -76,7 +76,7 @@ async fn all_nodes_restart_and_nothing_is_lost() {
     }
 }
 
-/// The clean-shutdown marker decides whether the node resumes its leaderships at its next start.
+/// The clean-shutdown marker decides whether the node campaigns for its leaderships at its next start.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_says_whether_its_node_stopped_in_order() {
     let world = World::new(3, 3);

@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Transfers leadership to the voter on `node` and waits until another replica leads. If the target does not take
-    /// over, this leader stays silent and the followers hold an election.
+    /// over, the group holds an election, which this replica may win.
     ///
     /// # Errors
     /// `NotLeader`; `Membership` when `node` has no voter; `Timeout` when no replica took over.
@@ -110,20 +110,13 @@ impl Group {
             self.wake_for_change().await?;
             self.sleep_state().note_transfer(now.term);
             self.inner.raft.trigger().transfer_leader(target).await.map_err(|fatal| self.stopped(fatal))?;
-            let taken = status.wait_for(|new| new.term > now.term && new.leader.is_some() && !new.is_leader);
-            match tokio::time::timeout(TRANSFER_DEADLINE, taken).await {
-                Ok(Ok(_)) => Ok(()),
+            let elected = status.wait_for(|new| new.term > now.term && new.leader.is_some());
+            match tokio::time::timeout(TRANSFER_DEADLINE, elected).await {
+                Ok(Ok(new)) if !new.is_leader => Ok(()),
                 Ok(Err(_)) => Err(self.stopped("closed")),
-                Err(_) => Err(Error::Timeout { what: "the leadership transfer", replica: target }),
+                Ok(Ok(_)) | Err(_) => Err(Error::Timeout { what: "the leadership transfer", replica: target }),
             }
         })
-    }
-
-    /// Starts a leadership transfer to `replica` without waiting for it. This leader appends nothing more in its term.
-    pub(crate) async fn step_down_for(&self, replica: ReplicaId) {
-        self.sleep_state().note_transfer(self.status_now().term);
-        // An error means that the replica has stopped, which also ends its leadership.
-        drop(self.inner.raft.trigger().transfer_leader(replica).await);
     }
 
     /// Starts an election, if this replica is a voter and not the leader. The pre-vote keeps it from deposing a live
@@ -132,7 +125,7 @@ impl Group {
     /// # Errors
     /// `Stopped`.
     pub async fn elect(&self) -> Result<(), Error> {
-        self.start_ticks();
+        self.start_timers();
         self.inner.raft.trigger().elect(true).await.map_err(|fatal| self.stopped(fatal))
     }
 
@@ -148,11 +141,17 @@ impl Group {
     /// Ends the leader's lease if its node is among `dead`, so that this replica may vote at once. To that end openraft
     /// gets a transfer request in the dead leader's name.
     pub(crate) async fn forget_leases(&self, dead: &BTreeSet<NodeId>) -> Result<(), Error> {
-        let Mark { term, leader, .. } = self.mark();
-        let Some(leader) = leader.filter(|leader| dead.contains(&leader.node())) else { return Ok(()) };
-        let ballot = Ballot { term, replica: leader, committed: true };
-        let to_nobody_here = TransferLeaderRequest::new(ballot.into(), leader, None);
+        let Some(leader) = self.leader_ballot().filter(|leader| dead.contains(&leader.replica.node())) else {
+            return Ok(());
+        };
+        let to_nobody_here = TransferLeaderRequest::new(leader.into(), leader.replica, None);
         self.inner.raft.handle_transfer_leader(to_nobody_here).await.map(drop).map_err(|fatal| self.stopped(fatal))
+    }
+
+    /// The vote of the current leader, if this replica knows one.
+    pub(crate) fn leader_ballot(&self) -> Option<Ballot> {
+        let Mark { term, leader, .. } = self.mark();
+        leader.map(|replica| Ballot { term, replica, committed: true })
     }
 
     /// The longest time between a leader's death and the first campaign for its place.

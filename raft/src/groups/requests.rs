@@ -5,10 +5,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::task::unconstrained;
 
 use super::RaftGroups;
+use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
 use crate::{Error, Frame, Group};
@@ -45,21 +46,22 @@ impl RaftGroups {
         let raft = open.raft().clone();
         match request.call {
             Call::Append(head) => match head.into_raft(frame.joined()) {
-                Ok(request) => started(append(open, request)),
+                Ok(request) => started(append(raft, request)),
                 Err(error) => bad(error.to_string()),
             },
             Call::Vote(Candidacy { candidate: vote, last, .. }) if planted::is(Bug::VotesUnkept) => {
                 futures::future::ready(Ok(Answer::Vote { vote, granted: true, last }.to_frame())).boxed()
             }
             Call::Vote(candidacy) => {
-                started(async move { answer(raft.vote(VoteRequest::from(candidacy)).await.map(Answer::from)) })
+                let request = candidacy.into_raft(open.leader_ballot());
+                started(async move { answer(raft.vote(request).await.map(Answer::from)) })
             }
             Call::PreVote(_) if self.shields_leader(&open, from) => refuse(Refusal::Asleep),
             Call::PreVote(candidacy) => {
                 let view = self.view();
                 started(async move {
                     open.forget_leases(&view.ended).await?;
-                    answer(raft.pre_vote(VoteRequest::from(candidacy)).await.map(Answer::from))
+                    answer(raft.pre_vote(candidacy.into_raft(None)).await.map(Answer::from))
                 })
             }
             Call::Transfer { leader, target, last } => started(async move {
@@ -72,8 +74,8 @@ impl RaftGroups {
             Call::Snapshot { leader, last, members } => match snapshot_meta(last, &members) {
                 Ok(meta) => started(async move {
                     let snapshot = Snapshot { meta, snapshot: frame.joined() };
-                    let installed = open.installer().install(raft, leader.into(), snapshot).await;
-                    answer(installed.map(|vote| Answer::Snapshot(Ballot::from(&vote))))
+                    let installed = raft.install_full_snapshot(leader.into(), snapshot).await;
+                    answer(installed.map(|response| Answer::Snapshot(Ballot::from(&response.vote))))
                 }),
                 Err(error) => bad(error.to_string()),
             },
@@ -91,15 +93,11 @@ impl RaftGroups {
     }
 }
 
-async fn append(group: Group, request: AppendEntriesRequest<TypeConfig>) -> Result<Frame, Error> {
-    answer(group.raft().append_entries(request).await.map(|response| match response {
-        AppendEntriesResponse::Success => {
-            group.sleep_state().note_followed();
-            Answer::Appended
-        }
-        AppendEntriesResponse::Conflict => Answer::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(Ballot::from(&vote)),
-        AppendEntriesResponse::PartialSuccess(_) => Answer::Refused(Refusal::Malformed("partly appended".to_owned())),
+async fn append(raft: Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<Frame, Error> {
+    answer(raft.append_entries(request).await.map(|result| match result {
+        Ok(_) => Answer::Appended,
+        Err(AppendError::Conflict { .. }) => Answer::Conflict,
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(Ballot::from(&vote)),
     }))
 }
 

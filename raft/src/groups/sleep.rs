@@ -1,4 +1,4 @@
-//! Puts the idle partitions of a node to sleep and wakes them, and lets the ticks of busy ones rest.
+//! Puts the idle partitions of a node to sleep and wakes them.
 //! A sleeping replica wakes on an entry, a request of an awake leader, or a vote request after its leader is gone.
 //! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
 
@@ -13,13 +13,13 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::RaftGroups;
-use crate::settings::{FOLLOWER_REST, LEADER_REST, RPC_DEADLINE};
+use crate::settings::RPC_DEADLINE;
 use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::sleep::state::SleepCheck;
 use crate::wire::{Answer, Append, Call, Refusal, Request};
-use crate::{Group, Kind, Lane, status};
+use crate::{Group, Kind, Lane};
 
-/// The leader's pause between stopping its ticks and offering sleep. A heartbeat still in flight would wake a follower
+/// The leader's pause between stopping its timers and offering sleep. A heartbeat still in flight would wake a follower
 /// again.
 const SETTLE: Duration = Duration::from_millis(50);
 /// The leader wakes unless all live members agree within this time. Together with `SETTLE` and one heartbeat interval
@@ -32,7 +32,7 @@ const WOKEN_MAX: usize = 512;
 const WOKEN: Duration = Duration::from_secs(5);
 
 impl RaftGroups {
-    /// Checks which idle partitions can stop their Raft ticks and which must start them again, given the latest
+    /// Checks which idle partitions can stop their Raft timers and which must start them again, given the latest
     /// heartbeats. Call it every 50 ms; while the view is unchanged, sleeping partitions cost nothing. Returns the
     /// number of sleeping partitions.
     pub fn check_idle(&self, view: ClusterView) -> usize {
@@ -60,13 +60,10 @@ impl RaftGroups {
                     woken.remove(&id);
                     continue;
                 }
-                SleepCheck::Awake => {
-                    group.sleep_state().set_resting(group.raft(), is_in_touch(&group));
-                    self.check_awake(&group, after, &view);
-                }
+                SleepCheck::Awake => self.check_awake(&group, after, &view),
                 SleepCheck::WakeNow if woken.len() < WOKEN_MAX => {
                     woken.insert(id, Instant::now());
-                    group.start_ticks();
+                    group.start_timers();
                 }
                 SleepCheck::WakeNow | SleepCheck::WakeLater => {}
             }
@@ -112,17 +109,12 @@ impl RaftGroups {
         let stands = rules::accept(&agreement, &group.log_status().0).is_ok();
         if !(agreed && stands && group.sleep_state().sleep_as_leader(agreement, watched)) {
             tracing::debug!(group = %group.id(), ?answers, "the group does not fall asleep");
-            group.start_ticks();
+            group.start_timers();
         }
     }
 
     /// Sends a request outside openraft. Returns `None` on an error or a timeout.
-    pub(super) fn send(
-        &self,
-        group: &Group,
-        to: ReplicaId,
-        call: Call,
-    ) -> impl Future<Output = Option<Answer>> + Send + use<> {
+    fn send(&self, group: &Group, to: ReplicaId, call: Call) -> impl Future<Output = Option<Answer>> + Send + use<> {
         let frame = Request { from: group.replica(), to, call }.to_frame(Vec::new());
         let sent = self.inner.transport.call(to.node(), Lane::Control, group.id(), frame);
         async move {
@@ -168,7 +160,7 @@ impl RaftGroups {
             Call::Append(head) if head.asleep && head.entries.is_empty() && from == agreement.leader => Ok(()),
             Call::Append(_) if planted::is(Bug::SleepThroughEntries) => Ok(()),
             Call::Append(_) | Call::Snapshot { .. } | Call::Transfer { .. } | Call::Wake => {
-                group.start_ticks();
+                group.start_timers();
                 Ok(())
             }
             Call::PreVote(candidacy) | Call::Vote(candidacy) => {
@@ -178,7 +170,7 @@ impl RaftGroups {
                     return Err(Refusal::Asleep);
                 }
                 if matches!(call, Call::Vote(_)) {
-                    group.start_ticks();
+                    group.start_timers();
                 }
                 Ok(())
             }
@@ -189,7 +181,7 @@ impl RaftGroups {
     /// Wakes the leader, whether that is this replica or a remote one.
     fn wake_leader(&self, group: &Group, agreement: SleepAgreement) {
         if agreement.leader == group.replica() {
-            group.start_ticks();
+            group.start_timers();
         } else {
             group.spawn(self.send(group, agreement.leader, Call::Wake));
         }
@@ -229,14 +221,5 @@ impl RaftGroups {
             *view = Arc::new(now);
         }
         (view.clone(), changed)
-    }
-}
-
-/// Whether the replica has such fresh news from its group that its 25 ticks a second would find nothing to do.
-fn is_in_touch(group: &Group) -> bool {
-    if group.mark().is_leader {
-        status::is_acknowledged_within(group.raft(), LEADER_REST)
-    } else {
-        group.sleep_state().has_followed_within(FOLLOWER_REST)
     }
 }

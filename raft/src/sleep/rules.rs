@@ -1,4 +1,4 @@
-//! Quiescence (docs/adr/006): pure rules for when the replicas of an idle partition stop their Raft ticks (sleep), and
+//! Quiescence (docs/adr/006): pure rules for when the replicas of an idle partition stop their Raft timers (sleep), and
 //! when they wake. A sleeping replica relies on the heartbeats between nodes.
 //! Invariant: a leader sleeps only if every live member has applied exactly the leader's log and agreed to sleep, and
 //! the live voters are a majority.

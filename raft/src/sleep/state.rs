@@ -1,5 +1,5 @@
 //! The sleep state of one replica; `rules` decides when it changes.
-//! Invariant: the Raft ticks are switched under the lock of the state, so an awake replica ticks unless it rests.
+//! Invariant: the heartbeat and election timers are switched under the lock of the state, so they always match it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::planted::{self, Bug};
 use model::{GroupId, ReplicaId};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::rules::{self, ClusterView, SleepAgreement, Watched};
@@ -45,19 +45,9 @@ impl NeedsCheck {
 pub(crate) struct SleepState {
     group: GroupId,
     needs_check: Arc<NeedsCheck>,
-    resumed: Option<Resumed>,
-    /// True while a resumed leader may lack entries that its followers hold.
-    doubt: watch::Sender<bool>,
     inner: Mutex<Inner>,
-    /// Notified when the replica falls asleep or wakes, and when `doubt` ends.
+    /// Notified when the replica falls asleep or wakes.
     pub(crate) changed: Notify,
-}
-
-/// A term that the leader resumes after a clean restart.
-#[derive(Clone, Copy)]
-pub(crate) struct Resumed {
-    /// The leader's last entry before the restart. It has the resumed term.
-    pub(crate) last: Position,
 }
 
 #[derive(Default)]
@@ -74,20 +64,27 @@ struct Inner {
     woken: Option<Instant>,
     /// The last entry that has arrived from a leader.
     seen: Option<Position>,
-    /// When this replica last accepted a request of a leader.
-    followed_at: Option<Instant>,
-    /// The replica is awake, but its ticks are off.
-    rests: bool,
+    /// The replica has restarted, and leaves the first campaign to its previous leader.
+    is_expecting_leader: bool,
     alarmed: Option<Instant>,
     /// The term in which this leader began a transfer. It stays silent afterwards, so its followers must stay awake.
     transfer_term: Option<u64>,
+}
+
+impl Inner {
+    /// Starts or stops openraft's heartbeat and election timers, as the state requires.
+    fn switch_timers(&self, raft: &Raft) {
+        let is_awake = matches!(self.state, State::Awake);
+        raft.runtime_config().tick(is_awake);
+        raft.runtime_config().elect(is_awake && !self.is_expecting_leader);
+    }
 }
 
 #[derive(Default)]
 enum State {
     #[default]
     Awake,
-    /// The leader has stopped its ticks and waits for the followers to agree.
+    /// The leader has stopped its timers and waits for the followers to agree.
     Offering(SleepAgreement),
     Asleep(Sleep),
 }
@@ -117,40 +114,10 @@ impl State {
 }
 
 impl SleepState {
-    /// Starts awake. A resumed leader may have been deposed meanwhile, so it has to reach a quorum first, as after
-    /// sleep.
-    pub(crate) fn new(group: GroupId, needs_check: Arc<NeedsCheck>, resumed: Option<Resumed>) -> Self {
+    /// Starts awake.
+    pub(crate) fn new(group: GroupId, needs_check: Arc<NeedsCheck>) -> Self {
         needs_check.insert(group);
-        let inner = Mutex::new(Inner { stale: resumed.is_some(), ..Inner::default() });
-        let doubt = watch::Sender::new(resumed.is_some());
-        Self { group, needs_check, resumed, doubt, inner, changed: Notify::new() }
-    }
-
-    /// Whether this replica resumed `term` after a restart, without an election.
-    pub(crate) fn is_resumed(&self, term: u64) -> bool {
-        self.resumed.is_some_and(|resumed| resumed.last.term == term)
-    }
-
-    /// Whether this replica is a resumed leader that may lack entries which its followers hold.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        *self.doubt.borrow()
-    }
-
-    /// Call when the resumed leader is known to lack nothing, or has lost its leadership.
-    pub(crate) fn end_doubt(&self) {
-        self.doubt.send_replace(false);
-        self.changed.notify_one();
-    }
-
-    /// Waits for `end_doubt`, if this replica is in doubt.
-    pub(crate) async fn doubt_ended(&self) {
-        // Cannot fail: `self` owns the sender.
-        drop(self.doubt.subscribe().wait_for(|doubt| !doubt).await);
-    }
-
-    /// Whether a leader that resumed `term` still has to apply entries from before its restart. They may be committed.
-    pub(crate) fn is_behind(&self, term: u64, applied: u64) -> bool {
-        self.resumed.is_some_and(|resumed| resumed.last.term == term && applied < resumed.last.index)
+        Self { group, needs_check, inner: Mutex::default(), changed: Notify::new() }
     }
 
     pub(crate) fn is_awake(&self) -> bool {
@@ -184,7 +151,7 @@ impl SleepState {
         self.inner.lock().woken
     }
 
-    /// Starts the ticks. Returns false if the replica was awake already.
+    /// Starts the timers. Returns false if the replica was awake already.
     pub(crate) fn wake(&self, raft: &Raft) -> bool {
         let mut inner = self.inner.lock();
         if matches!(inner.state, State::Awake) {
@@ -192,31 +159,20 @@ impl SleepState {
         }
         inner.state = State::Awake;
         inner.woken = Some(Instant::now());
-        inner.rests = false;
-        raft.runtime_config().tick(true);
+        if !planted::is(Bug::TimersStayOff) {
+            inner.switch_timers(raft);
+        }
         drop(inner);
         self.needs_check.insert(self.group);
         self.changed.notify_one();
         true
     }
 
-    /// Stops or starts the ticks of an awake replica.
-    pub(crate) fn set_resting(&self, raft: &Raft, rests: bool) {
+    /// While a replica expects its previous leader, its election timer is off even if it is awake.
+    pub(crate) fn set_expecting_leader(&self, raft: &Raft, is_expecting: bool) {
         let mut inner = self.inner.lock();
-        let rests = rests || (inner.rests && planted::is(Bug::RestNeverEnds));
-        if matches!(inner.state, State::Awake) && inner.rests != rests {
-            inner.rests = rests;
-            raft.runtime_config().tick(!rests);
-        }
-    }
-
-    /// Records that openraft has accepted an append or a heartbeat.
-    pub(crate) fn note_followed(&self) {
-        self.inner.lock().followed_at = Some(Instant::now());
-    }
-
-    pub(crate) fn has_followed_within(&self, time: Duration) -> bool {
-        self.inner.lock().followed_at.is_some_and(|at| at.elapsed() < time)
+        inner.is_expecting_leader = is_expecting;
+        inner.switch_timers(raft);
     }
 
     /// Records an election win. openraft refuses proposals until a quorum has also answered an append.
@@ -265,7 +221,7 @@ impl SleepState {
         matches!(inner.state, State::Awake) && rested && since.elapsed() >= after
     }
 
-    /// Stops the leader's ticks before it offers the agreement. Returns false if the leader is not awake or had a
+    /// Stops the leader's timers before it offers the agreement. Returns false if the leader is not awake or had a
     /// recent proposal.
     pub(crate) fn begin_offer(&self, raft: &Raft, agreement: SleepAgreement) -> bool {
         let mut inner = self.inner.lock();
@@ -274,7 +230,7 @@ impl SleepState {
         if awake {
             inner.state = State::Offering(agreement);
             inner.stale = true;
-            raft.runtime_config().tick(false);
+            inner.switch_timers(raft);
         }
         awake
     }
@@ -305,7 +261,7 @@ impl SleepState {
         }
         inner.state = State::asleep(agreement, watched);
         inner.stale = true;
-        raft.runtime_config().tick(false);
+        inner.switch_timers(raft);
         drop(inner);
         self.needs_check.insert(self.group);
         self.changed.notify_one();

@@ -98,3 +98,21 @@ async fn unapplied_entries_that_a_new_leader_has_replaced_are_not_copied() {
     cluster.converge().await;
     assert!(cut.read(unapplied, usize::MAX).await.is_err());
 }
+
+/// The backlog is several times as large as what a replica reads ahead of its state machine.
+#[tokio::test(start_paused = true)]
+async fn replicas_apply_all_large_writes_that_were_committed_during_a_pause() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let leader = cluster.leader().await;
+    let first_index = cluster.converge().await + 1;
+    let pauses = [Cut::take(&cluster.group(leader)).await, Cut::take(&cluster.group(leader % 3 + 1)).await];
+    let writes = cluster.group(leader).propose((10..40).map(|n| payload(&n.to_string().repeat(256 << 10))).collect());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(cluster.group(leader).metrics().committed, Some(first_index + 29));
+
+    drop(pauses);
+    let indexes: Vec<u64> = writes.await.into_iter().map(|written| written.unwrap().index).collect();
+    assert_eq!(indexes, Vec::from_iter(first_index..first_index + 30));
+    cluster.converge().await;
+    assert_eq!(cluster.group(leader).partition(|log| log.next_offset()), Some(30));
+}

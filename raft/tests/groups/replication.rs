@@ -169,7 +169,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     }
 }
 
-/// The case that loses data with openraft's `enable_leader_restore`: the leader loses its unsynced tail and is back
+/// The case that would lose data if a leader kept its term after a restart: it loses its unsynced tail and is back
 /// before its followers notice, although both have committed that tail.
 #[tokio::test(start_paused = true)]
 async fn a_leader_back_at_once_without_its_tail_does_not_lead_with_a_shorter_log() {
@@ -289,7 +289,7 @@ async fn stop_all(cluster: &mut Cluster) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stopped_in_order_goes_on_without_an_election() {
+async fn after_a_clean_restart_the_previous_leader_wins_the_first_election() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -303,18 +303,20 @@ async fn a_leader_that_stopped_in_order_goes_on_without_an_election() {
     cluster.restart(leader).await;
     assert_eq!(cluster.leader().await, leader);
     let two = write(&cluster.group(leader), "two").await.unwrap();
-    assert_eq!((two.term, two.index), (term, 3), "founders, an own entry, one");
+    assert_eq!((two.term, two.index), (term + 1, 4), "founders, one, and a blank entry of each term");
     cluster.converge().await;
-    // A term is resumed only once: after a later failure the leader may lack entries that it has replicated.
+
+    // A replica that is reopened after a failure does not raise its term without a pre-vote.
+    cluster.isolate(leader);
     cluster.nodes[&leader].close(GROUP).await.unwrap();
-    cluster.nodes[&leader].open(GROUP, Kind::Partition, replica(leader), None).await.unwrap();
-    let next = cluster.leader().await;
-    assert!(cluster.group(next).status_now().term > term);
+    let reopened = cluster.nodes[&leader].open(GROUP, Kind::Partition, replica(leader), None).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(reopened.status_now().term, term + 1);
 }
 
 /// The leader's last entry may have reached a majority without the leader learning of it before it stopped.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_goes_on_knows_the_end_when_it_has_applied_all_that_it_had() {
+async fn a_reelected_leader_knows_the_end_when_it_has_applied_all_that_it_had() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -334,12 +336,12 @@ async fn a_leader_that_goes_on_knows_the_end_when_it_has_applied_all_that_it_had
     while !group.knows_end() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert_eq!(group.metrics().applied, Some(3), "founders, an own entry, one and doubtful");
+    assert_eq!(group.metrics().applied, Some(4), "founders, one, doubtful, and a blank entry of each term");
 }
 
 /// The stored vote still names the node as leader, but its disk has lost entries that the followers acknowledged.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_crashed_does_not_resume_after_a_later_clean_stop() {
+async fn a_leader_that_crashed_loses_nothing_after_a_later_clean_stop() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -375,7 +377,7 @@ async fn a_leader_that_stopped_in_order_and_stays_away_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resumed_leader_does_not_serve_before_a_quorum_answers() {
+async fn a_restarted_leader_neither_serves_nor_deposes_its_successor() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
     write(&cluster.group(leader), "one").await.unwrap();
@@ -390,12 +392,11 @@ async fn a_resumed_leader_does_not_serve_before_a_quorum_answers() {
         let status = old.status_now();
         assert!(!status.leads() && !old.knows_end(), "{status:?}");
     }
-    assert!(old.status_now().is_leader, "the old leader does not know of the new one");
     cluster.heal();
     let lost = tokio::time::timeout(Duration::from_secs(5), write(&old, "three")).await;
     assert!(!matches!(lost, Ok(Ok(_))), "{lost:?}");
     cluster.converge().await;
-    assert_eq!(old.status_now().leader, cluster.group(next).status_now().leader);
+    assert_eq!(old.status_now().leader, Some(NodeId(next)));
 }
 
 /// Stops all nodes cleanly, and restores the volume of the `nth` node after the leader to its state one stop earlier.
@@ -442,7 +443,7 @@ async fn an_old_volume_among_new_ones_costs_nothing_that_was_acknowledged() {
     }
 }
 
-/// The leader neither reports the log end nor accepts an entry, although the followers answer its heartbeats.
+/// The previous leader campaigns first, but its log is too short to win.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_an_old_volume_does_not_serve() {
     let (mut cluster, old) = with_an_old_volume(0, 5).await;
@@ -450,11 +451,7 @@ async fn a_leader_with_an_old_volume_does_not_serve() {
         cluster.restart(node).await;
     }
     let group = cluster.group(old);
-    let term = group.status_now().term;
     let taken = write(&group, "lost").await;
     assert!(taken.is_err(), "{taken:?}");
-    while group.status_now().term == term {
-        assert!(!group.status_now().leads() && !group.knows_end());
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    assert_ne!(cluster.leader().await, old);
 }

@@ -30,7 +30,6 @@ const RESETS: Lane = &["connections are reset"];
 const LOST_CLIENTS: Lane = &["connections of clients go half-open", "clients lose a node"];
 const DEATHS: Lane = &["a node is killed", "a node loses power"];
 const RESTARTS: Lane = &["a node is killed", "all nodes are killed"];
-const POWER_BLINKS: Lane = &["a node loses power for a moment"];
 const SLOW_DISKS: Lane = &["a disk is slow"];
 const FULL_DISKS: Lane = &["all disks are full"];
 const FAILED_SYNCS: Lane = &["a sync fails"];
@@ -112,8 +111,8 @@ fn of_logs(bug: Bug) -> Option<Recipe> {
         AcknowledgeBeforeSync | VoteNotSynced | PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
         SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
-        LeaderRestore | DigestIgnored => Recipe::new(&[Log], &[POWER_BLINKS, SLOW_DISKS]),
-        RestoredUnasked => Recipe::new(&[Log], &[OLD_VOLUME]),
+        DigestIgnored => Recipe::new(&[Log], &[]),
+        SyncPositionsForgotten => Recipe::new(&[Log], &[OLD_VOLUME]),
         CommitWithoutQuorum => Recipe::new(&[Table], &[SLOW_DISKS, RESETS, DEATHS]),
         VotesUnkept | HighWatermarkAhead | DroppedTruncation => Recipe::new(&[Log], &[ISOLATION]),
         EndWithoutQuorum | BackupOfDeposed | SleepUnasked | SleepThroughEntries => Recipe::new(&[Log], &[DEPOSALS]),
@@ -137,7 +136,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         ImageNotAwaited => Recipe::new(&[Admins], &[LAGS]),
         CreationForgotten => Recipe::new(&[Admins], &[RESETS, RESETS, SLOW_DISKS, SLOW_DISKS]),
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
-        RestNeverEnds => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
+        TimersStayOff => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
         OldAnswerConfirms => Recipe::new(&[Redis, Deposed], &[]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),

@@ -317,7 +317,7 @@ impl Directory {
 
     /// Loads what other nodes reported before this node started.
     pub fn recall(&self, disks: Disks, runs: Runs) {
-        if !planted::is(Bug::RestoredUnasked) {
+        if !planted::is(Bug::SyncPositionsForgotten) {
             let mut known = self.known.write();
             known.recalled = disks;
             known.runs = runs;

@@ -26,8 +26,8 @@ use crate::tasks::Tasks;
 pub(super) struct Store {
     engine: Arc<dyn storage::Engine>,
     identity: storage::Identity,
-    /// The terms that this node may resume, after a stop in order.
-    resumes: Option<raft::Terms>,
+    /// The partitions that this node led, after a clean shutdown.
+    led_at_shutdown: Option<raft::Terms>,
     writer: storage::Writer,
     reader: storage::Reader,
 }
@@ -47,7 +47,7 @@ pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error>
     let engine = seams.engine.open(&config.data, &config.storage)?;
     let owner = storage::Owner { node: NodeId(config.node_id), cluster: config.cluster_id.clone() };
     let identity = storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random()))?;
-    let resumes = storage::identity::take_clean_shutdown(engine.as_ref())?;
+    let led_at_shutdown = storage::identity::take_clean_shutdown(engine.as_ref())?;
 
     let options = storage::Options {
         tail_bytes: config.limits.tail_cache_bytes,
@@ -55,7 +55,7 @@ pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error>
         ..storage::Options::default()
     };
     let (writer, reader) = storage::open(engine.clone(), options)?;
-    Ok(Store { engine: writer.guard(engine), identity, resumes, writer, reader })
+    Ok(Store { engine: writer.guard(engine), identity, led_at_shutdown, writer, reader })
 }
 
 /// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.
@@ -90,14 +90,14 @@ pub(super) fn build_rooms(
     tasks: &Tasks,
     addresses: Addresses,
 ) -> Result<Parts, Error> {
-    let Store { engine, resumes, writer, reader, .. } = store;
+    let Store { engine, led_at_shutdown, writer, reader, .. } = store;
     let closed = writer.closed();
     let node = NodeId(config.node_id);
     let clock = Arc::new(SharedClock::new(seams.clock.clone()));
     let options = raft::Options {
         quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
         catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
-        resumes,
+        led_at_shutdown,
         ..raft::Options::default()
     };
     let fairness = options.fairness.clone();

@@ -143,9 +143,9 @@ pub struct Cluster {
     pub nodes: BTreeMap<u32, RaftGroups>,
     pub kind: Kind,
     pub options: Options,
-    /// The terms that cleanly stopped nodes may resume.
+    /// The partitions that cleanly stopped nodes led.
     left: BTreeMap<u32, Terms>,
-    /// The resumable terms at the time when a node's volume was copied.
+    /// The partitions that a node had led when its volume was copied.
     copied: BTreeMap<u32, Terms>,
 }
 
@@ -184,8 +184,8 @@ impl Cluster {
             wires.incarnations
         };
         let link = Link { net: self.net.clone(), node: NodeId(node), incarnation };
-        let resumes = self.left.remove(&node);
-        let options = Options { quiesce_after: Some(QUIESCE_AFTER), resumes, ..self.options.clone() };
+        let led_at_shutdown = self.left.remove(&node);
+        let options = Options { quiesce_after: Some(QUIESCE_AFTER), led_at_shutdown, ..self.options.clone() };
         let groups = RaftGroups::new(options, writer, reader, Arc::new(link));
         self.net.lock().unwrap().homes.insert(NodeId(node), (incarnation, groups.clone()));
         self.nodes.insert(node, groups);
@@ -206,7 +206,7 @@ impl Cluster {
     pub async fn stop(&mut self, node: u32) {
         if let Some(groups) = self.nodes.remove(&node) {
             groups.close(GROUP).await.unwrap();
-            self.left.insert(node, groups.resumable_terms().expect("nothing is open"));
+            self.left.insert(node, groups.led_at_shutdown().expect("nothing is open"));
         }
         self.crash(node, 0).await;
     }
