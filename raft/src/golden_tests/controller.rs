@@ -60,7 +60,7 @@ pub(super) fn one_move() -> Move {
     }
 }
 
-fn registration() -> Registration {
+pub(super) fn registration() -> Registration {
     let listeners = BTreeMap::from([("kafka".to_owned(), endpoint(9092)), ("peer".to_owned(), endpoint(9094))]);
     Registration { id: NodeId(2), store: StoreId(u64::MAX / 3), listeners, rack: Some("a".to_owned()) }
 }

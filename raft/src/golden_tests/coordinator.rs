@@ -21,13 +21,13 @@ use super::{Golden, check, pin, variants};
 use crate::snapshot::shard_codec;
 
 const MIGRATION: Migration = Migration { upgrades: true, downgrade_max: 200 };
-const SPOT: Spot = Spot { topic: TOPIC, partition: PartitionIndex(3) };
+pub(super) const SPOT: Spot = Spot { topic: TOPIC, partition: PartitionIndex(3) };
 
 fn spots() -> BTreeSet<Spot> {
     [Spot { partition: PartitionIndex(0), ..SPOT }, SPOT].into()
 }
 
-fn who() -> Who {
+pub(super) fn who() -> Who {
     let (member, instance) = ("member-1".to_owned(), Some("instance".to_owned()));
     Who { group: "readers".to_owned(), member, instance, generation: 7 }
 }
@@ -73,7 +73,7 @@ fn join() -> Join {
     }
 }
 
-fn beat() -> Beat {
+pub(super) fn beat() -> Beat {
     Beat {
         who: who(),
         client_id: "client".to_owned(),
@@ -89,7 +89,7 @@ fn beat() -> Beat {
     }
 }
 
-fn offset() -> Offset {
+pub(super) fn offset() -> Offset {
     Offset {
         offset: 300,
         leader_epoch: 7,
@@ -210,7 +210,7 @@ fn shard() {
     });
 }
 
-fn share(change: ShareChange) -> Command {
+pub(super) fn share(change: ShareChange) -> Command {
     Command::Share(Named(ShareCommand { group: who().group, change }))
 }
 

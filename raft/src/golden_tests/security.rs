@@ -74,21 +74,24 @@ fn names() {
     });
 }
 
+pub(super) fn streams_acl() -> Acl {
+    Acl {
+        kind: Kind::Vhost,
+        is_prefix: false,
+        name: "shop".to_owned(),
+        principal: "User:ann".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        is_deny: false,
+    }
+}
+
 #[test]
 fn level_5() {
     check("5/security", |golden| {
         pin(golden, "Disconnect", &Named(SecurityChange::Disconnect("ann".to_owned())));
         pin(golden, "MakeStrict", &Named(SecurityChange::MakeStrict));
-        let acl = Acl {
-            kind: Kind::Vhost,
-            is_prefix: false,
-            name: "shop".to_owned(),
-            principal: "User:ann".to_owned(),
-            host: "*".to_owned(),
-            operation: Operation::Read,
-            is_deny: false,
-        };
-        pin(golden, "AddStreamsAcl", &Named(SecurityChange::AddStreamsAcl(acl)));
+        pin(golden, "AddStreamsAcl", &Named(SecurityChange::AddStreamsAcl(streams_acl())));
         pin(golden, "switches", &Named(Switches { is_strict: true, ..Switches::default() }));
     });
 }

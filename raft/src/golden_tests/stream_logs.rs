@@ -1,8 +1,10 @@
-//! Golden logs of streams: entries, and the replies and rows that a release made of them. A partition's digest covers
-//! only its entries, so only these logs show that apply has changed.
+//! Golden logs of partitions, the controller and the coordinator: entries, and the replies and state that a release
+//! made of them. A partition's digest covers only its entries, so only these logs show that its apply has changed.
 //! Invariant: a released log never changes. A new command gets a new log, in the folder of its level.
 
 mod appends;
+mod controller;
+mod coordinator;
 mod cursors;
 mod deadlines;
 mod replay;
@@ -14,6 +16,8 @@ use model::machine::{AppendError, AppendReply};
 use model::stream::{Change, Command, ConsumerConflict, DeadlineCommand, IdRefusal, StreamRefusal, UnmetCondition};
 
 use replay::{Coverage, Script};
+
+use crate::machine::Machine;
 
 const LOGS: &[(&str, Script)] = &[
     ("4/log-shared-topic", appends::shared_topic),
@@ -49,6 +53,14 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-delete-policies", upgraded::delete_policies),
     ("5/log-pauses", cursors::pauses),
     ("5/log-share-groups", cursors::share_groups),
+    ("5/log-delete-markers", deadlines::delete_markers),
+    ("5/log-full-duplicate-window", appends::full_duplicate_window),
+    ("5/log-expected-offset", appends::expected_offset),
+    ("5/log-lowered-ack-wait", cursors::lowered_ack_wait),
+    ("5/log-share-group-retention", cursors::share_group_retention),
+    ("5/log-filtered-losses", upgraded::filtered_losses),
+    ("5/log-reused-sequence", transactions::reused_sequence),
+    ("5/log-overtaken-first-batch", transactions::overtaken_first_batch),
     ("5/log-transactions", transactions::steps),
     ("5/log-transactions-with-readers", transactions::with_readers),
 ];
@@ -68,7 +80,7 @@ macro_rules! assert_covers {
 fn stored_logs_give_the_stored_replies_and_rows() {
     let mut coverage = Coverage::default();
     for (set, script) in LOGS {
-        replay::run(set, *script, &mut coverage);
+        replay::run(set, Machine::Partition(Box::default()), *script, &mut coverage);
     }
 
     assert_covers!(

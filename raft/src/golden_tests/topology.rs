@@ -83,7 +83,7 @@ pub(super) fn subject_stream() -> SubjectStream {
     SubjectStream { subjects: vec!["orders.>".to_owned()], limits, note: "note".to_owned() }
 }
 
-fn put_strings() -> PutStrings {
+pub(super) fn put_strings() -> PutStrings {
     let configs = BTreeMap::from([("segment.bytes".to_owned(), "4096".to_owned())]);
     PutStrings { topic: TOPIC, limits: subject_stream().limits, configs, replaces: Some((TOPIC, 2)) }
 }

@@ -156,3 +156,31 @@ pub(super) fn bucket(log: &mut Log<'_>) {
     log.publish([put(7), roll_up(7, Replaces::Key), swap(8, 0, 0)]);
     log.publish([roll_up(10, Replaces::All)]);
 }
+
+/// The 65,537th message id evicts the oldest one before it expires, so a retry of the oldest message is stored again.
+pub(super) fn full_duplicate_window(log: &mut Log<'_>) {
+    let publish = |log: &mut Log<'_>, keys: &[u128]| {
+        log.now_ms += 1;
+        let until = log.now_ms + 120_000;
+        let plain = only_if(Condition::default());
+        log.publish(keys.iter().map(|&key| MessageMeta { once: Some(Once { until, key }), ..plain }));
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { window_ms: 120_000, ..StreamLimits::default() });
+    for keys in Vec::from_iter(0..65_536_u128).chunks(1_023) {
+        publish(log, keys);
+    }
+
+    publish(log, &[0, 65_536]);
+    publish(log, &[1, 0]);
+    assert_eq!(log.partition().extent().next, 65_538, "the new id and the evicted id are stored");
+}
+
+/// A record with another key fails a condition on the stream's next offset, but not a condition on one key.
+pub(super) fn expected_offset(log: &mut Log<'_>) {
+    let at = |offset| only_if(Condition { key: Some(7), expected_offset: Some(offset), ..Condition::default() });
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { is_indexed: true, ..StreamLimits::default() });
+    log.publish([put(7), put(8), at(1), at(2)]);
+    log.publish([put(8), swap(7, 3, 3)]);
+}

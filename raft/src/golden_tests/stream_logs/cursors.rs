@@ -1,5 +1,6 @@
 //! The golden logs about named cursors: consumers, claims, dead letters, leases, retention policies and bounds.
 
+use model::command::Payload;
 use model::cursor::ackset::{self, CursorId, Ranges};
 use model::named::Named;
 use model::stream::{
@@ -49,6 +50,11 @@ pub(super) fn open(name: &str, token: u64, rules: Rules) -> Command {
 
 fn settle(offsets: &[i64], deliveries: u64, verdict: LeaseVerdict) -> Change {
     Change::Settle(offsets.iter().map(|&offset| Receipt { offset, deliveries, verdict }).collect())
+}
+
+fn acknowledge(consumer: &str, first: i64, last: i64, verdict: LeaseVerdict) -> Change {
+    let ranges = vec![Acknowledgement { first, last, verdict }];
+    Change::Acknowledge(Acknowledge { consumer: consumer.to_owned(), ranges })
 }
 
 fn short_leases() -> Leases {
@@ -332,10 +338,6 @@ pub(super) fn share_groups(log: &mut Log<'_>) {
         share: Some(Box::new(ShareRules { group_index, can_renew: true, ..ShareRules::default() })),
         ..leased(2, short_leases())
     };
-    let acknowledge = |consumer: &str, first, last, verdict| {
-        let ranges = vec![Acknowledgement { first, last, verdict }];
-        Change::Acknowledge(Acknowledge { consumer: consumer.to_owned(), ranges })
-    };
     let release = LeaseVerdict::Release { delay_ms: 0 };
     log.commands([Command::Upgrade, Command::Begin]);
     log.set_limits(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() });
@@ -367,4 +369,37 @@ pub(super) fn share_groups(log: &mut Log<'_>) {
     let replace = |offset, rules| Change::Replace(Named(Replacement { start: Start { offset, ..BEGINNING }, rules }));
     log.change(cursor, [replace(9, rules(7)), Change::Configure(Named(rules(8)))]);
     log.change(cursor, [replace(20, rules(8)), replace(20, rules(8))]);
+}
+
+/// Retention deletes rejected, released, acquired and unread records of a share group without a dead-letter topic.
+pub(super) fn share_group_retention(log: &mut Log<'_>) {
+    let release = LeaseVerdict::Release { delay_ms: 0 };
+    log.commands([Command::Upgrade]);
+    let cursor = log.open("group", Rules { share: Some(Box::default()), ..leased(2, short_leases()) });
+    log.produce(8);
+    log.change_ranged(cursor, [Change::Take(log.plan("ann", &[0, 1, 2, 3, 4, 5]))]);
+    log.change(cursor, [acknowledge("ann", 0, 0, LeaseVerdict::Reject), acknowledge("ann", 1, 4, release)]);
+    log.change_ranged(cursor, [Change::Take(log.plan("ann", &[1, 2]))]);
+    log.change(cursor, [acknowledge("ann", 1, 1, release)]);
+
+    log.apply(Payload::log_start(log.now_ms, 7));
+    log.change(cursor, [acknowledge("ann", 2, 2, release), acknowledge("ann", 5, 5, LeaseVerdict::Reject)]);
+    log.change(cursor, [settle(&[3], 1, LeaseVerdict::Retire)]);
+    log.change_ranged(cursor, [Change::Take(Take { skipped: Ranges::of([(4, 5)]), ..log.plan("bob", &[7]) })]);
+}
+
+/// A pending message keeps its deadline when `ack_wait` is lowered. Only later deliveries use the new value.
+pub(super) fn lowered_ack_wait(log: &mut Log<'_>) {
+    let rules = |ms| leased(5, Leases { ack_wait_ms: vec![ms], ..short_leases() });
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits::default());
+    log.produce(2);
+    let cursor = log.open("workers", rules(30_000));
+    log.change_ranged(cursor, [Change::Take(log.plan("ann", &[0]))]);
+    log.change(cursor, [Change::Configure(Named(rules(100)))]);
+
+    for elapsed_ms in [100, 100, 29_800] {
+        log.now_ms += elapsed_ms;
+        log.change_ranged(cursor, [Change::Take(log.plan("bob", &[0, 1]))]);
+    }
 }

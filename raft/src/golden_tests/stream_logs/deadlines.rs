@@ -1,7 +1,9 @@
 //! The golden logs of deadlines.
 
 use model::cursor::MessageMeta;
-use model::stream::{Command, Condition, DeadlineCommand, Expiring, Renewal, StreamLimits, Ttl, WantedId};
+use model::stream::{
+    Command, Condition, DeadlineCommand, Expiring, KeyEnd, Renewal, Replaces, StreamLimits, Ttl, WantedId,
+};
 
 use super::replay::Log;
 
@@ -55,4 +57,31 @@ pub(super) fn of_a_stream(log: &mut Log<'_>) {
     log.commands([expiry(&[generation(log, Expiring::Log)])]);
     log.commands([renewal(log, Expiring::Log, None)]);
     log.produce(1);
+}
+
+/// A delete marker replaces the last record of its key, unless the key was written again in the meantime.
+pub(super) fn delete_markers(log: &mut Log<'_>) {
+    let marker = |key, next| {
+        let condition = Condition {
+            key: Some(key),
+            replaces: Replaces::Key,
+            of_key: Some(KeyEnd { next, checked: 0 }),
+            ttl: Some(Ttl::Ms(1_000)),
+            ..Condition::default()
+        };
+        MessageMeta { id: Some(WantedId::NextIf(condition)), ..MessageMeta::default() }
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits {
+        is_indexed: true,
+        allows_ttl: true,
+        marker_ttl_ms: Some(1_000),
+        ..StreamLimits::default()
+    });
+    log.publish([7, 8].map(|key| set(key, Some(Ttl::Ms(1_000)))));
+
+    log.now_ms += 1_000;
+    log.publish([set(8, None), marker(7, 1), marker(8, 2)]);
+    log.now_ms += 1_000;
+    log.commands([expiry(&[generation(log, Expiring::Record(3))])]);
 }

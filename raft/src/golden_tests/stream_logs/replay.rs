@@ -1,5 +1,6 @@
 //! Applies the entries of a golden log as a replica does, and compares each entry, its reply and its rows with the
 //! stored bytes. Values are labelled by their Raft index, so the files hold no name of the code.
+//! The controller and the coordinator have no rows. Their logs store the checksum of the snapshot after each entry.
 
 use std::collections::BTreeMap;
 
@@ -48,20 +49,23 @@ pub(super) struct Log<'a> {
     pub(super) now_ms: i64,
 }
 
-/// Replays the log of the golden set `set`, and compares the checkpoint at its end too.
-pub(super) fn run(set: &str, script: Script, coverage: &mut Coverage) {
+/// Replays the log of the golden set `set` on `machine`, and compares the snapshot or checkpoint at its end too.
+pub(super) fn run(set: &str, machine: Machine, script: Script, coverage: &mut Coverage) {
     let (level, _) = set.split_once('/').expect("a set lies in the folder of its level");
     let gate = Gate::new();
     gate.raise(level.parse().unwrap());
 
     check(set, |golden| {
-        let machine = Machine::Partition(Box::default());
         let mut log =
             Log { golden, coverage, gate, machine, ids: Vec::new(), term: 1, index: 1, now_ms: 1_700_000_000_000 };
         script(&mut log);
 
-        let checkpoint = log.partition().clone().checkpoint(log.now_ms, &mut Out::default());
-        log.pin_rows("checkpoint", &checkpoint.rows);
+        if let Some(snapshot) = log.machine.encode_whole() {
+            log.pin("snapshot", snapshot);
+        } else {
+            let checkpoint = log.partition().clone().checkpoint(log.now_ms, &mut Out::default());
+            log.pin_rows("checkpoint", &checkpoint.rows);
+        }
     });
 }
 
@@ -88,12 +92,17 @@ impl Log<'_> {
         let mut out = Out::default();
         let reply = self.machine.apply(log_id(self.term, self.index), leader_ts, &stored, &mut out).unwrap();
         self.pin("reply", codec::encode(&reply));
-        self.pin_rows("rows", &out.writes);
 
-        for offset in self.ids.len() as i64..self.partition().extent().next {
-            let id = self.partition().stream().id_of(offset, leader_ts);
-            self.ids.push(id);
+        if let Some(snapshot) = self.machine.encode_whole() {
+            self.pin_checksum("snapshot", &snapshot);
+        } else {
+            self.pin_rows("rows", &out.writes);
+            for offset in self.ids.len() as i64..self.partition().extent().next {
+                let id = self.partition().stream().id_of(offset, leader_ts);
+                self.ids.push(id);
+            }
         }
+
         self.index += 1;
         self.coverage.replies.push(reply.clone());
         reply
@@ -141,13 +150,16 @@ impl Log<'_> {
 
     /// Compares `written` with the stored value, and returns that value.
     fn pin(&mut self, what: &str, written: Bytes) -> Bytes {
-        let label = format!("{} {what}", self.index);
         if written.len() <= VALUE_BYTES_MAX {
-            return self.golden.bytes(&label, &written).into();
+            return self.golden.bytes(&format!("{} {what}", self.index), &written).into();
         }
 
-        let summary = [written.len() as u32, crc32c::crc32c(&written)].map(u32::to_be_bytes).concat();
-        self.golden.bytes(&format!("{label}, length and checksum"), &summary);
+        self.pin_checksum(what, &written);
         written
+    }
+
+    fn pin_checksum(&mut self, what: &str, written: &[u8]) {
+        let summary = [written.len() as u32, crc32c::crc32c(written)].map(u32::to_be_bytes).concat();
+        self.golden.bytes(&format!("{} {what}, length and checksum", self.index), &summary);
     }
 }

@@ -52,6 +52,34 @@ pub(super) fn steps(log: &mut Log<'_>) {
     log.produce(1);
 }
 
+/// A producer aborts after a batch has timed out, and reuses the sequence of that batch in its next transaction.
+/// Apply treats the new batch as a duplicate.
+pub(super) fn reused_sequence(log: &mut Log<'_>) {
+    send(log, &[batch(7, 0, 0, Some(300))]);
+    send(log, &[marker(7, 300, Outcome::Abort, 0)]);
+    send(log, &[batch(7, 0, 0, None), batch(7, 0, 0, Some(300)), batch(7, 0, 0, Some(301))]);
+    assert_eq!(log.partition().extent().next, 2, "only the aborted batch and its marker are stored");
+
+    // The result is the same while the next transaction is open, and after a commit.
+    send(log, &[batch(7, 0, 1, Some(301)), batch(7, 0, 0, None), batch(7, 0, 0, Some(301))]);
+    send(log, &[marker(7, 301, Outcome::Commit, 0)]);
+    send(log, &[batch(7, 0, 1, None), batch(7, 0, 1, Some(302))]);
+    send(log, &[marker(7, 302, Outcome::Commit, 0)]);
+
+    // The abandoned batch arrives inside the next transaction, before a different batch with the same sequence.
+    let mut different = batch(7, 0, 2, Some(303));
+    different.facts.max_timestamp += 1;
+    send(log, &[batch(7, 0, 2, Some(303)), different]);
+    send(log, &[marker(7, 303, Outcome::Commit, 0)]);
+}
+
+/// The second batch of a new producer arrives first. Apply accepts that batch, and rejects the first one.
+pub(super) fn overtaken_first_batch(log: &mut Log<'_>) {
+    send(log, &[batch(7, 0, 1, Some(300))]);
+    send(log, &[batch(7, 0, 0, Some(300))]);
+    send(log, &[marker(7, 300, Outcome::Commit, 1)]);
+}
+
 /// A queue on the log, a log start within an open transaction, an upgrade, and a stream that takes no transactions.
 pub(super) fn with_readers(log: &mut Log<'_>) {
     let queue = Batch(vec![CursorCommand::Open { cursor: 0, config: Config::default() }]);

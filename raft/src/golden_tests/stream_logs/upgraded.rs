@@ -183,3 +183,17 @@ pub(super) fn readers(log: &mut Log<'_>) {
     log.set_limits(StreamLimits { retention: RetentionPolicy::Interest, ..StreamLimits::default() });
     log.commands([open_reader("late", 1, None)]);
 }
+
+/// A consumer with a filter counts deleted records as lost, even if their subjects do not match the filter.
+pub(super) fn filtered_losses(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { messages: Some(5), ..StreamLimits::default() });
+    log.open("orders", filtered(&["order.*"], None));
+    let subjects = ["click", "click", "click", "order.1", "click", "order.2"];
+    let batches = subjects.map(|subject| keyed_batch(&[subject], log.now_ms));
+    log.apply(Payload::append(log.now_ms, batches.into()));
+
+    log.commands([Command::Trim { before: 2 }]);
+    log.apply(Payload::log_start(log.now_ms, 3));
+    log.commands([Command::Evict(Ranges::of([(3, 5)]))]);
+}

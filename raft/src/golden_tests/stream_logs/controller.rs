@@ -1,0 +1,213 @@
+//! The golden logs of the controller: features, configs, quotas, the archive, security, Redis strings and queues.
+
+use model::command::{Payload, Tag};
+use model::controller::quotas::{QuotaChange, QuotaEntity};
+use model::controller::security::{Acl, SecurityChange, UserChange};
+use model::controller::topology::{Arguments, NewQueue, Policy, PutStream, PutStrings, QueueSpec, TopologyChange};
+use model::controller::{
+    AlterConfigs, ArchiveSettings, Command, ConfigResource, DeleteTopics, FeatureUpdate, FirstLevel, Outcome,
+    Registration, Terms, TopicRef, TopologyCommand, TopologyError, UpdateFeatures,
+};
+use model::exchange::Args;
+use model::named::Named;
+use model::stream::StreamLimits;
+use model::{NodeId, Reply, StoreId, TopicId};
+use storage::codec;
+
+use super::replay::{self, Coverage, Log, Script};
+use crate::golden_tests::controller::{TOPIC, quota_changes, registration, texts};
+use crate::golden_tests::security::streams_acl;
+use crate::golden_tests::topology::{policy, put_strings, subject_stream};
+use crate::machine::Machine;
+
+const LOGS: &[(&str, Script)] = &[
+    ("5/log-controller-upgrade", upgrade),
+    ("5/log-controller-quotas", quotas),
+    ("5/log-controller-archive", archive),
+    ("5/log-controller-security", security),
+    ("5/log-controller-strings", strings),
+    ("5/log-controller-redeclared-queue", redeclared_queue),
+    ("5/log-controller-policy-limit", policy_limit),
+];
+
+#[test]
+fn stored_logs_give_the_stored_replies_and_snapshots() {
+    for (set, script) in LOGS {
+        replay::run(set, Machine::Controller(Box::default()), *script, &mut Coverage::default());
+    }
+}
+
+fn apply(log: &mut Log<'_>, command: Command) -> Outcome {
+    let body = codec::encode(&command.on(Terms::default()));
+    match log.apply(Payload::command(Tag::Controller, log.now_ms, body)) {
+        Reply::Controller(reply) => reply.outcome,
+        other => panic!("a controller command got the reply {other:?}"),
+    }
+}
+
+fn change(log: &mut Log<'_>, vhost: &str, change: TopologyChange) -> Result<(), TopologyError> {
+    match apply(log, Command::Topology(Box::new(TopologyCommand { vhost: vhost.to_owned(), change }))) {
+        Outcome::Topology(result) => result,
+        other => panic!("a topology change got the outcome {other:?}"),
+    }
+}
+
+fn bootstrap(log: &mut Log<'_>, level: i16) {
+    apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 3 });
+    apply(log, Command::Begin(Named(FirstLevel { level, security: Vec::new() })));
+    for id in 1..=3_u32 {
+        apply(log, Command::RegisterNode(Registration { id: NodeId(id), store: StoreId(id.into()), ..registration() }));
+    }
+}
+
+fn declare(name: &str, topic: u8) -> TopologyChange {
+    let arguments = Arguments { expires_ms: Some(1_000), ..Arguments::default() };
+    let spec = QueueSpec { auto_delete: true, arguments, ..QueueSpec::default() };
+    let queue = NewQueue { name: name.to_owned(), spec, topic: TopicId([topic; 16]), server_named: false };
+    TopologyChange::DeclareQueueAs(queue, Args::new())
+}
+
+fn put_user(name: &str) -> SecurityChange {
+    SecurityChange::PutUser(UserChange { name: name.to_owned(), ..UserChange::default() })
+}
+
+fn features(levels: &[(&str, i16)], may_lower: bool) -> UpdateFeatures {
+    let updates = levels.iter().map(|&(name, level)| FeatureUpdate { name: name.to_owned(), level, may_lower });
+    UpdateFeatures { updates: updates.collect(), validate_only: false }
+}
+
+/// Sets valid and invalid values of the configs that storage level 5 adds or validates.
+fn alter_configs(log: &mut Log<'_>) {
+    let of_groups = [
+        ("share.auto.offset.reset", "earliest"),
+        ("share.auto.offset.reset", "sometime"),
+        ("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        ("errors.deadletterqueue.topic.name", "__jobs"),
+        ("flotilla.ordered.by", "key"),
+        ("flotilla.pins", "true"),
+    ];
+    let mut changes = vec![
+        (ConfigResource::Cluster, texts(&[("transactional.id.expiration.ms", "60000")])),
+        (ConfigResource::Topic("jobs".to_owned()), texts(&[("errors.deadletterqueue.group.enable", "true")])),
+    ];
+    for (number, config) in of_groups.into_iter().enumerate() {
+        changes.push((ConfigResource::Group(format!("{}-{number}", log.index)), texts(&[config])));
+    }
+    apply(log, Command::AlterConfigs(AlterConfigs { changes, validate_only: false }));
+}
+
+/// The upgrade from level 4 enables features, configs, and streams with a TTL per message.
+fn upgrade(log: &mut Log<'_>) {
+    bootstrap(log, 4);
+    change(log, "/", declare("jobs", 1)).unwrap();
+    alter_configs(log);
+    apply(log, Command::Upgrade(features(&[("storage.version", 5), ("share.version", 2)], false)));
+    alter_configs(log);
+
+    for may_lower in [false, true] {
+        apply(log, Command::UpdateFeatures(features(&[("share.version", 1), ("transaction.version", 0)], may_lower)));
+    }
+    apply(log, Command::Upgrade(features(&[("storage.version", 4)], true)));
+
+    let mut stream = subject_stream();
+    stream.limits =
+        StreamLimits { version: 1, allows_ttl: true, marker_ttl_ms: Some(1_000), ..StreamLimits::default() };
+    let put = PutStream { name: "orders".to_owned(), topic: TOPIC, stream };
+    change(log, "/", TopologyChange::PutStream(Named(put))).unwrap();
+}
+
+/// A queue limit rejects only new queues. Limits are deleted with their user or virtual host, and rates are kept.
+fn quotas(log: &mut Log<'_>) {
+    let set =
+        |entity, key: &str| Command::SetQuotas(Named(vec![QuotaChange::new(entity, [(key, Some(1.0))]).unwrap()]));
+    bootstrap(log, 5);
+    apply(log, Command::SetQuotas(Named(quota_changes())));
+    apply(log, set(QuotaEntity::of_user("bob"), "producer_byte_rate"));
+    apply(log, Command::Secure(Named(vec![put_user("bob"), SecurityChange::RemoveUser("bob".to_owned())])));
+
+    let one_queue = set(QuotaEntity::of_vhost("shop"), "max-queues");
+    apply(log, one_queue.clone());
+    change(log, "shop", TopologyChange::AddVhost).unwrap();
+    apply(log, one_queue);
+    change(log, "shop", declare("first", 1)).unwrap();
+    change(log, "shop", declare("second", 2)).unwrap_err();
+    change(log, "shop", declare("first", 3)).unwrap();
+    change(log, "shop", TopologyChange::DropVhost).unwrap();
+}
+
+fn archive(log: &mut Log<'_>) {
+    bootstrap(log, 5);
+    for is_on in [true, true, false] {
+        apply(log, Command::SetArchive(Named(ArchiveSettings { is_on, every_ms: 60_000, keep_ms: 604_800_000 })));
+    }
+}
+
+fn security(log: &mut Log<'_>) {
+    let disconnect = || SecurityChange::Disconnect("ann".to_owned());
+    let acls = [streams_acl(), streams_acl(), Acl { is_prefix: true, ..streams_acl() }];
+    bootstrap(log, 5);
+    apply(log, Command::Secure(Named(vec![disconnect(), put_user("ann"), disconnect(), SecurityChange::MakeStrict])));
+    apply(log, Command::Secure(Named(acls.map(SecurityChange::AddStreamsAcl).to_vec())));
+    apply(
+        log,
+        Command::Secure(Named(vec![SecurityChange::RemoveAcl(streams_acl()), SecurityChange::AddAcl(streams_acl())])),
+    );
+}
+
+/// The log of Redis strings can be replaced only while it is sealed, and cannot be deleted as a topic.
+fn strings(log: &mut Log<'_>) {
+    let put = |topic, limits, replaces| {
+        TopologyChange::PutStrings(Named(PutStrings { topic, limits, replaces, ..put_strings() }))
+    };
+    let open = StreamLimits { version: 1, ..StreamLimits::default() };
+    let next = TopicId([8; 16]);
+    bootstrap(log, 5);
+    for _repeated in 0..2 {
+        change(log, "/", put(TOPIC, open, None)).unwrap();
+    }
+    change(log, "/", put(next, open, Some((TOPIC, 1)))).unwrap_err();
+
+    change(log, "/", put(TOPIC, StreamLimits { version: 2, is_sealed: true, ..open }, None)).unwrap();
+    change(log, "/", put(next, open, Some((TOPIC, 2)))).unwrap();
+    change(log, "/", put(TOPIC, StreamLimits { version: 3, ..open }, None)).unwrap_err();
+    apply(log, Command::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(next)] }));
+}
+
+/// Declaring an unused queue again changes nothing, so a deletion that is already in flight still succeeds.
+fn redeclared_queue(log: &mut Log<'_>) {
+    let delete = |topic| TopologyChange::DeleteQueue { name: "jobs".to_owned(), topic };
+    let first = Some(TopicId([1; 16]));
+    bootstrap(log, 5);
+    change(log, "/", declare("jobs", 1)).unwrap();
+    log.now_ms += 1_000;
+    change(log, "/", declare("jobs", 2)).unwrap();
+    change(log, "/", delete(first)).unwrap();
+
+    // A late retry of the first declaration creates no queue.
+    change(log, "/", declare("jobs", 1)).unwrap();
+    change(log, "/", delete(None)).unwrap_err();
+
+    // A late retry of the deletion does not delete a new queue with the same name.
+    change(log, "/", declare("jobs", 3)).unwrap();
+    change(log, "/", delete(first)).unwrap_err();
+    change(log, "/", delete(None)).unwrap();
+}
+
+/// The limit of 100 policies is a literal, because a changed limit changes the result of apply.
+fn policy_limit(log: &mut Log<'_>) {
+    let small = || Policy { definition: Arguments::default(), ..policy() };
+    let set = |name: &str, policy| TopologyChange::SetPolicy { name: name.to_owned(), policy };
+    bootstrap(log, 5);
+    for number in 0..100 {
+        change(log, "/", set(&format!("p{number}"), small())).unwrap();
+    }
+
+    change(log, "/", set("extra", small())).unwrap_err();
+    for variant in [TopologyChange::SetPolicyAs, TopologyChange::SetPolicySparingClassic] {
+        change(log, "/", variant("extra".to_owned(), small(), Args::new())).unwrap_err();
+    }
+
+    change(log, "/", set("p0", policy())).unwrap();
+    change(log, "/", TopologyChange::DropPolicy { name: "p1".to_owned() }).unwrap();
+    change(log, "/", set("extra", small())).unwrap();
+}

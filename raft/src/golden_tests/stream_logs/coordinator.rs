@@ -1,0 +1,144 @@
+//! The golden logs of a coordinator shard: transactional ids, transactional offsets, and share group assignments.
+
+use model::At;
+use model::command::{Payload, Tag};
+use model::coordinator::share::ShareChange;
+use model::coordinator::transaction::{
+    EndTransaction, InitProducer, Marker, Participants, PendingCommit, TransactionChange, TransactionCommand,
+};
+use model::coordinator::{Beat, Command, Commit, CoordinatorMachine, Offset, Who};
+use model::named::Named;
+use model::transaction::{Begin, End, Outcome, ProducerEpoch};
+use storage::codec;
+
+use super::replay::{self, Coverage, Log, Script};
+use crate::golden_tests::controller::TOPIC;
+use crate::golden_tests::coordinator::{SPOT, beat, offset, share, who};
+use crate::machine::Machine;
+
+const LOGS: &[(&str, Script)] = &[
+    ("5/log-coordinator-epochs", epochs),
+    ("5/log-coordinator-offsets", offsets),
+    ("5/log-coordinator-share-assignment", share_assignment),
+];
+
+#[test]
+fn stored_logs_give_the_stored_replies_and_snapshots() {
+    for (set, script) in LOGS {
+        replay::run(set, Machine::Coordinator(Box::default()), *script, &mut Coverage::default());
+    }
+}
+
+/// Only the proposer enforces the limit of 50,000 ids. A log of this length is too large to store.
+#[test]
+fn a_full_shard_neither_rejects_nor_evicts_a_transactional_id_in_apply() {
+    let mut shard = CoordinatorMachine::default();
+    for index in 1..=50_001 {
+        let command = TransactionCommand::Change { id: format!("id-{index}"), completed: None, change: init(None) };
+        shard.apply(At { index, term: 1, leader_ts: index as i64 * 10_000 }, Command::Transaction(Named(command)));
+    }
+    assert_eq!(shard.transactions().count(), 50_001);
+}
+
+fn apply(log: &mut Log<'_>, command: Command) {
+    log.apply(Payload::command(Tag::Coordinator, log.now_ms, codec::encode(&command)));
+}
+
+fn transact(log: &mut Log<'_>, commands: impl IntoIterator<Item = TransactionCommand>) {
+    for command in commands {
+        apply(log, Command::Transaction(Named(command)));
+    }
+}
+
+fn producer(epoch: i16) -> ProducerEpoch {
+    ProducerEpoch { id: 7, epoch }
+}
+
+fn init(epoch: Option<i16>) -> TransactionChange {
+    TransactionChange::Init(InitProducer {
+        producer: epoch.map(producer),
+        timeout_ms: 60_000,
+        timeout_max_ms: 900_000,
+        fresh_id: 7,
+    })
+}
+
+/// The life of one transactional id: both protocols, retries, fencing and expiration.
+fn epochs(log: &mut Log<'_>) {
+    use Outcome::{Abort, Commit};
+
+    let change = |change| TransactionCommand::Change { id: "till".to_owned(), completed: None, change };
+    let complete = |number| TransactionCommand::Complete(vec![("till".to_owned(), number)]);
+    let expire = || TransactionCommand::ExpireIds { expiration_ms: 1_000 };
+    let participants = Participants { partitions: [SPOT].into(), ..Participants::default() };
+    let add = |epoch| change(TransactionChange::Add { producer: producer(epoch), participants: participants.clone() });
+    let end = |epoch, outcome, raises_epoch| {
+        let end = EndTransaction { producer: producer(epoch), outcome, raises_epoch, number: None, fresh_id: None };
+        change(TransactionChange::End(end))
+    };
+    transact(log, [add(0), change(init(None))]);
+
+    // Before KIP-890, an abort keeps the epoch.
+    let number = log.index;
+    transact(
+        log,
+        [add(0), end(0, Abort, false), add(0), complete(number), end(0, Abort, false), end(0, Commit, false)],
+    );
+
+    // With KIP-890, each end raises the epoch, even if no transaction is open.
+    let number = log.index;
+    transact(log, [add(0), end(0, Commit, true), complete(number), end(0, Commit, true), add(0), end(1, Abort, true)]);
+
+    // An open transaction does not expire. InitProducerId aborts it.
+    let number = log.index;
+    transact(log, [add(2)]);
+    log.now_ms += 1_000;
+    transact(log, [expire(), change(init(Some(2))), expire()]);
+    let retry = TransactionCommand::Change { id: "till".to_owned(), completed: Some(number), change: init(Some(2)) };
+    transact(log, [retry, change(init(None)), change(init(Some(3)))]);
+
+    for elapsed_ms in [999, 1] {
+        log.now_ms += elapsed_ms;
+        transact(log, [expire()]);
+    }
+}
+
+/// A marker commits or drops pending offsets, and offsets that arrive after their marker are rejected.
+fn offsets(log: &mut Log<'_>) {
+    let commit = |position| Commit {
+        who: Who { group: who().group, generation: -1, ..Who::default() },
+        offsets: vec![(SPOT, Offset { offset: position, ..offset() })],
+    };
+    let pending = |number, position| {
+        let begin = Begin { number, shard: 3, digest: 5 };
+        TransactionCommand::CommitOffsets(PendingCommit { producer: producer(0), begin, commit: commit(position) })
+    };
+    let marker = |number, outcome, next_epoch| {
+        TransactionCommand::Marker(Marker { producer: producer(0), end: End { number, outcome, next_epoch } })
+    };
+    transact(log, [pending(300, 10), marker(300, Outcome::Commit, 0), pending(300, 11)]);
+    transact(log, [pending(301, 20), marker(301, Outcome::Abort, 0)]);
+
+    // A later commit outside the transaction replaces the pending offset.
+    transact(log, [pending(302, 30)]);
+    apply(log, Command::Commit(commit(25)));
+    transact(log, [marker(302, Outcome::Commit, 1), pending(303, 40)]);
+}
+
+/// Five members join a group that reads three partitions. Only the fourth and the fifth make members share a partition.
+fn share_assignment(log: &mut Log<'_>) {
+    let member =
+        |number: u8, generation| Who { member: format!("member-{number}"), instance: None, generation, ..who() };
+    let heartbeat =
+        |who| Command::ShareBeat(Beat { who, topics: vec![(TOPIC, 3)], owned: None, classic: None, ..beat() });
+    for number in 1..=5 {
+        apply(log, heartbeat(member(number, 0)));
+    }
+    apply(log, heartbeat(member(1, 1)));
+    apply(log, share(ShareChange::ForgetTopic(TOPIC)));
+    apply(log, Command::DeleteGroup(who().group));
+
+    apply(log, Command::Expire(member(2, 2)));
+    apply(log, heartbeat(member(3, -1)));
+    apply(log, Command::Refresh { group: who().group, topics: vec![(TOPIC, 4)], members: Vec::new() });
+}
