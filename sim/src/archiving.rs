@@ -1,13 +1,14 @@
 //! The operator of the archive: turns it on, asks for points as `flotilla archive now` does, and restores those and
 //! random others. The nodes' own archivers do the rest. Each change of the store goes to the checkers of S28.
-//! L15: after healing, `now` gives a whole point, unless a node stays damaged or an upgrade is never finalized.
+//! L15: after healing, `now` gives a whole point, unless a node stays damaged or the storage level stays below 5.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use futures::FutureExt;
-use model::controller::{ArchiveSettings, Command, STORAGE_VERSION};
+use model::controller::{ArchiveSettings, Command};
+use model::level::Level;
 use model::named::Named;
 use node_core::access::{Caller, Permit};
 use node_core::archive::{RoundState, StoredPoint};
@@ -164,7 +165,7 @@ impl ArchiveOperator {
 
     /// Begins a call at any running node.
     fn ask(&mut self, scene: &Scene<'_>) -> Step {
-        let is_old = |rooms: &Rooms| rooms.image().feature(STORAGE_VERSION) < STORAGE_VERSION.max;
+        let is_old = |rooms: &Rooms| rooms.image().require(Level::V5).is_err();
         if scene.at >= heal_time() + GRACE && scene.views.iter().flat_map(|view| &view.rooms).all(is_old) {
             return Step::Done;
         }

@@ -72,7 +72,7 @@ impl Workload {
             Self::Restores => 40,
             Self::Probes | Self::Redis | Self::Library | Self::Nats | Self::Shares | Self::Archive => 33,
             Self::Locks | Self::Quotas => 25,
-            // A run with logins has no upgrade, and hardly any damage.
+            // A run with logins has fewer upgrades, and hardly any damage.
             Self::Logins => 15,
         }
     }

@@ -86,7 +86,7 @@ pub enum Fault {
     Halt,
     /// An operator resumes all operations.
     GoOn,
-    /// Installs the release that the run had `first`, or this build, on a node for its next start.
+    /// Installs a build for the node's next start: the previous release if `first` is set, and otherwise this build.
     Exchange { node: u32, first: bool },
     /// Configures the secrets of a `round` of `plan::SECRETS` on a node for its next start.
     Rekey { node: u32, round: usize },

@@ -9,13 +9,14 @@ mod rekeying;
 mod scenarios;
 mod upgrading;
 
+use model::level::Level;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::draw::{Workload, Workloads, skews_a_clock};
 use crate::fault::Fault;
-use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, keeps_a_link_cut};
+use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, keeps_a_link_cut, level_before_upgrade};
 use crate::schedule::{Act, Schedule, Setup};
 
 use law::UNDISTURBED_MS;
@@ -40,7 +41,7 @@ const OPERATING: f64 = 0.35;
 const QUEUEING: f64 = 0.5;
 const QUEUEING_SALT: u64 = 0x7175_6575;
 
-/// The share of runs without lasting damage that begin with the first release.
+/// The share of runs without lasting damage that begin with the previous release.
 const UPGRADING: f64 = 0.15;
 const UPGRADING_SALT: u64 = 0x7570_6772;
 
@@ -191,8 +192,9 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
         play(&scenarios::ARCHIVERS, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ UPGRADING_SALT);
-    // An older release stores no users.
-    if !damaged && !is_closed && rng.random_bool(UPGRADING) {
+    // The administrator of a run with logins does not wait for an upgrade to be finalized.
+    let can_upgrade = !is_closed || level_before_upgrade(seed) >= Level::V5;
+    if !damaged && can_upgrade && rng.random_bool(UPGRADING) {
         play(&scenarios::UPGRADING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT ^ REKEYING_SALT);
@@ -248,6 +250,8 @@ fn damage(nodes: u32, rng: &mut SmallRng, acts: &mut Vec<Act>) {
 mod tests {
     use std::collections::BTreeSet;
 
+    use node_core::seams::formats::Formats;
+
     use super::*;
 
     #[test]
@@ -262,6 +266,18 @@ mod tests {
         }
         let missing: Vec<_> = every().filter(|scenario| !played.contains(scenario.name)).map(|one| one.name).collect();
         assert!(missing.is_empty(), "never played: {missing:?}");
+    }
+
+    #[test]
+    fn upgrades_start_at_every_storage_level_of_the_previous_release() {
+        let mut levels = BTreeSet::new();
+        for seed in 0..2_000 {
+            let acts = schedule(seed, 3, crate::draw::of(seed)).acts;
+            if acts.iter().any(|act| matches!(act.fault, Fault::Exchange { .. })) {
+                levels.insert(level_before_upgrade(seed).number());
+            }
+        }
+        assert_eq!(levels, BTreeSet::from_iter(1..=Formats::PREVIOUS.storage));
     }
 
     #[test]

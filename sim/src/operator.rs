@@ -11,6 +11,7 @@ use crate::fault::Fault;
 use crate::plan::{GRACE, heal_time};
 use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
+use model::level::Level;
 use model::{NodeId, PartitionIndex};
 use node_core::access::Caller;
 use node_core::cluster::{ClusterAdmin, FeatureChange, NotBegun};
@@ -41,11 +42,11 @@ impl RoomCalls {
         self.0.try_send(call).is_ok() && matches!(timeout(CALL_TIMEOUT, response).await, Ok(Ok(true)))
     }
 
-    /// Waits for a request that needs the newest storage level. Returns false if the upgrade is never finalized, as
-    /// when a node is lost before it.
-    pub async fn has_level(&self, request: impl Future<Output = ()>) -> bool {
+    /// Waits for a request that needs the storage level `level`. Returns false if the cluster stays below that level,
+    /// as when a node is lost before the upgrade is finalized.
+    pub async fn has_level(&self, level: Level, request: impl Future<Output = ()>) -> bool {
         let left = (heal_time() + GRACE).saturating_sub(turmoil::sim_elapsed().unwrap_or_default());
-        let is_old = |rooms: Rooms| ready(rooms.image().feature(STORAGE_VERSION) < STORAGE_VERSION.max).boxed();
+        let is_old = move |rooms: Rooms| ready(rooms.image().require(level).is_err()).boxed();
         if timeout(left, request).await.is_ok() {
             return true;
         }

@@ -28,7 +28,7 @@ use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
 use crate::objects::SimObjects;
 use crate::operator::{RoomCall, RoomCalls};
-use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, set_heal_time};
+use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::report::{HOST_FAILED, PROVES_NOTHING};
@@ -72,8 +72,8 @@ pub struct World {
     excuses: Excuses,
     /// When [`World::put_in_order`] acts next.
     next_order: Duration,
-    /// The release that an upgrade starts from.
-    older: Formats,
+    /// The formats of a node that runs the previous release.
+    previous: Formats,
     /// Set in a run with the workload `archive`.
     archive: Option<ArchiveOperator>,
 }
@@ -100,18 +100,16 @@ pub fn run(seed: u64, schedule: &Schedule, fail_fast: bool, history: History) ->
 }
 
 impl World {
-    /// The world of `seed` with its founders running: on an older release, if binaries are to be exchanged.
+    /// The world of `seed` with its founders running: on the previous release, if binaries are to be exchanged.
     fn new(seed: u64, schedule: &Schedule, history: SharedHistory) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let disks = Disks::new(MACHINES, &mut rng);
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
         let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
-        let older = match seed % 5 {
-            0 | 1 => Formats::PREVIOUS,
-            2 => Formats::RELEASE_0_1,
-            _ => Formats::BASELINE,
-        };
+        // A new cluster takes the highest storage level that its nodes announce, so the nodes of the previous release
+        // announce the level at which the upgrade must start. Operators request no level between that and the newest.
+        let previous = Formats { storage: level_before_upgrade(seed).number(), ..Formats::PREVIOUS };
         let objects = schedule.has(Workload::Archive).then(|| SimObjects::new(seed));
         let mut world = Self {
             sim,
@@ -123,7 +121,7 @@ impl World {
             restarts: BTreeMap::new(),
             excuses: Excuses::default(),
             next_order: heal_time(),
-            older,
+            previous,
             archive: objects.clone().map(|objects| ArchiveOperator::new(seed, schedule, objects)),
         };
         for machine in &mut world.machines {
@@ -138,7 +136,7 @@ impl World {
         let upgraded = schedule.acts.iter().any(|act| matches!(act.fault, Fault::Exchange { .. }));
         for node in 1..=NODES {
             let machine = world.machine(node);
-            machine.exchange(if upgraded { older } else { Formats::OURS });
+            machine.exchange(if upgraded { previous } else { Formats::OURS });
             assert!(machine.start(), "a new machine is down");
         }
         world
@@ -287,7 +285,7 @@ impl World {
                 true
             }
             Fault::Exchange { node, first } => {
-                let formats = if first { self.older } else { Formats::OURS };
+                let formats = if first { self.previous } else { Formats::OURS };
                 self.machine(node).exchange(formats)
             }
             Fault::Rekey { node, round } => self.machine(node).rekey(SECRETS[round]),
@@ -363,10 +361,10 @@ impl World {
         self.machine(node).is_member() && self.begin(node)
     }
 
-    /// Starts a node's process. An older release refuses a folder of a newer format, so such a node gets this build.
+    /// Starts a node's process. A node gets this build if the previous release cannot read its data directory.
     fn begin(&mut self, node: u32) -> bool {
         let format = self.disks.format(node);
-        if format > self.older.storage as u32 && self.machine(node).exchange(Formats::OURS) {
+        if format > self.previous.storage as u32 && self.machine(node).exchange(Formats::OURS) {
             self.tell(format!("node {node} keeps this build: its folder has format {format}"));
         }
         self.machine(node).start()

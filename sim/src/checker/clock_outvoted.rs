@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use node_core::rooms::Rooms;
-use node_core::seams::formats::Formats;
 
 use crate::clock::EPOCH_MS;
 use crate::cluster::View;
@@ -51,6 +50,5 @@ fn read(at: Duration, view: &View, rooms: &Rooms) -> Reading {
         own_ms: own.smoothed_ms - world_ms,
         earliest_ms: now.earliest_ms - world_ms,
         latest_ms: now.latest_ms - world_ms,
-        is_baseline: view.reads == Formats::BASELINE.storage,
     }
 }

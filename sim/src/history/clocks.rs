@@ -16,8 +16,6 @@ pub struct Reading {
     /// What the node expires by, and what it stamps by.
     pub earliest_ms: i64,
     pub latest_ms: i64,
-    /// The node runs the first release, which neither reports nor hears a time.
-    pub is_baseline: bool,
 }
 
 impl Reading {
@@ -54,7 +52,7 @@ pub struct Clocks {
 impl Clocks {
     /// Notes the times of a running node. `leads` is needed only for a reading that is off.
     pub fn note(&mut self, at: Duration, reading: Reading, leads: bool) {
-        let Reading { node, machine_ms, own_ms, earliest_ms, latest_ms, is_baseline } = reading;
+        let Reading { node, machine_ms, own_ms, earliest_ms, latest_ms } = reading;
         for ahead_ms in [earliest_ms, latest_ms].into_iter().filter(|ahead_ms| !is_wrong(*ahead_ms)) {
             let (least, most) = self.tolerated.entry(at.as_secs()).or_insert((ahead_ms, ahead_ms));
             *least = ahead_ms.min(*least);
@@ -65,7 +63,7 @@ impl Clocks {
         if is_wrong(machine_ms) || is_wrong(own_ms) {
             self.wrong.insert(node);
         }
-        if self.is_misled && (self.wrong.len() >= 2 || is_baseline) {
+        if self.is_misled && self.wrong.len() >= 2 {
             self.half_wrong_since.get_or_insert(at);
         }
 
@@ -88,7 +86,7 @@ impl Clocks {
     }
 
     /// Whether nothing is promised by this time: a node has taken a wrong clock, and a second of at most four is wrong
-    /// too, or a node cannot vote.
+    /// too.
     pub fn are_half_wrong(&self, by: Duration) -> bool {
         self.half_wrong_since.is_some_and(|since| since <= by)
     }

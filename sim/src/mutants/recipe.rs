@@ -180,7 +180,7 @@ fn of_queues(bug: Bug) -> Option<Recipe> {
         DeadLetterOnce | DeadLetterAgain | ConfirmBeforeQuorum => Recipe::new(&[Queues], &[NEW_LEADERS, DEPOSALS]),
         FailuresForgotten => Recipe::new(&[Queues], &[NEW_LEADERS]),
         SettledBeforeCommit => Recipe::new(&[Queues], &[NEW_LEADERS, SLOW_DISKS]),
-        PublishedAgain => Recipe::new(&[Queues], &[LOST_CLIENTS]),
+        PublishedAgain => Recipe::new(&[Queues], &[LOST_CLIENTS, RESTARTS]),
         WallClockFollowed => Recipe::new(&[Queues], &[CLOCK_JUMPS]),
         TieTakesEarlierClock => Recipe::new(&[Queues], &[CLOCK_JUMPS, RESTARTS, DEATHS]),
         BytesEstimated | HungConsumerFed => Recipe::new(&[Probes], &[]),

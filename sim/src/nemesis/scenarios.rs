@@ -86,7 +86,7 @@ pub const MOVING: Scenario = Scenario { name: "replicas are moved about", cases:
 pub const OPERATING: Scenario =
     Scenario { name: "operators work on the cluster", cases: &[11, 30, 31], play: operating::play };
 
-/// The nodes of a cluster of an older release are upgraded by turns, whatever else happens.
+/// The nodes of a cluster of the previous release are upgraded by turns, whatever else happens.
 pub const UPGRADING: Scenario = Scenario { name: "nodes are upgraded", cases: &[11], play: upgrading::play };
 
 /// The cluster's secret changes and a node joins, whatever else happens.

@@ -1,5 +1,5 @@
 //! The workload of Redis' keys: `holders` contend for locks, a client at each node races for new keys with `SET NX`,
-//! and `chat` writes to a stream that expires. On a cluster that begins with an older release, the clients wait until
+//! and `chat` writes to a stream that expires. On a cluster that starts below storage level 5, the clients wait until
 //! the upgrade is finalized.
 
 mod chat;

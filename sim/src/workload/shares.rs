@@ -1,6 +1,6 @@
 //! The workload of share groups. The members of one group finish the records of two partitions, and their dead letters
-//! go to a topic. A second group reads the same records, and is deleted and made again. On a cluster that begins with
-//! an older release, records are written at once, and the other clients wait until the upgrade is finalized.
+//! go to a topic. A second group reads the same records, and is deleted and made again. On a cluster that starts below
+//! storage level 5, records are written at once, and the other clients wait until the upgrade is finalized.
 
 mod member;
 mod membership;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
+use model::level::Level;
 use node_core::access::{Caller, Describe};
 use node_core::cursors::{CursorAddress, CursorError, NamedCursorDetail};
 use node_core::rooms::Rooms;
@@ -61,7 +62,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     let mut writers = JoinSet::new();
     writers.spawn_local(topics::write(history.clone(), SmallRng::from_rng(&mut rng)));
     let first = Membership::new(RESIZERS, String::new(), history.clone());
-    if calls.has_level(Box::pin(first.wait_until_served())).await {
+    if calls.has_level(Level::V5, Box::pin(first.wait_until_served())).await {
         writers.spawn_local(topics::transact(history.clone(), SmallRng::from_rng(&mut rng)));
         let left = (heal_time() + GOAL_TIMEOUT).saturating_sub(now());
         let _judged_by_the_checkers = timeout(left, Box::pin(play(writers, calls, history, rng))).await;

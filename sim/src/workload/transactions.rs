@@ -1,6 +1,6 @@
 //! The workload of Kafka's transactions. A producer of each protocol writes to a plain topic with a Redis group, to a
 //! queue and to a compacted topic. A copier makes an output of each record of the first, and commits its offsets in its
-//! transactions. On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
+//! transactions. On a cluster that starts below storage level 5, the clients wait until the upgrade is finalized.
 
 mod consumer;
 mod producer;
@@ -10,6 +10,7 @@ mod workers;
 use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
+use model::level::Level;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -47,7 +48,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     }
 
     let mut first = Session::new("first".to_owned(), Protocol::V1, history.clone());
-    let has_level = calls.has_level(Box::pin(first.init())).await;
+    let has_level = calls.has_level(Level::V5, Box::pin(first.init())).await;
     drop(first);
     if has_level {
         let left = (heal_time() + GOAL_TIMEOUT).saturating_sub(now());
