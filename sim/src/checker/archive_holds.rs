@@ -1,12 +1,14 @@
 //! S28: a point has a copy of the controller, and of each partition of its metadata that a leader served before the
 //! point began, unless it names that partition as left out or deleted. `backup_restores` judges what the copies hold.
+//! A group that is left out must keep the applied entries of the parent point.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use model::GroupId;
 use model::controller::ControllerMachine;
-use node_core::archive::Archive;
+use node_core::archive::{Archive, Listing, PointName};
+use node_core::backup::Sink;
 use raft::backup::Frame;
 
 use super::backup_restores::{BackupRestores, CopySource, GroupCopy};
@@ -31,10 +33,33 @@ pub fn fetch(archive: &Archive, name: &str, expected: &BackupRestores) -> anyhow
         ensure!(joined.contains_key(&group), "it lacks group {group}");
     }
 
+    let archived = if point.is_partial { archived_indexes(archive, &listing, point)? } else { BTreeMap::new() };
+    for group in manifest.left_out.keys().filter(|group| archived.contains_key(*group)) {
+        ensure!(joined.contains_key(group), "it has lost the earlier copy of group {group}");
+    }
+
     let mut copies = Vec::new();
     for (group, bytes) in joined {
-        let source = CopySource::Point { is_whole: is_whole(&group) };
+        let source = if is_whole(&group) {
+            CopySource::Point
+        } else {
+            CopySource::IncompletePoint { archived: archived.get(&group).copied().unwrap_or(0) }
+        };
         copies.push(GroupCopy { group, source, bytes });
     }
     Ok(copies)
+}
+
+/// The last entry of each group that `point` or its parent records as applied.
+fn archived_indexes(archive: &Archive, listing: &Listing, point: &PointName) -> anyhow::Result<BTreeMap<GroupId, u64>> {
+    let mut indexes: BTreeMap<GroupId, u64> = BTreeMap::new();
+    for name in listing.points().filter(|other| *other == point || other.is_parent_of(point)) {
+        let chain = finish(archive.resume(listing, name))?;
+        // The writer stores nothing here. It only reports what the next point would build on.
+        for (group, held) in archive.writer(&chain)?.held() {
+            let index = indexes.entry(group).or_default();
+            *index = held.index.max(*index);
+        }
+    }
+    Ok(indexes)
 }

@@ -1,6 +1,7 @@
 //! S18: each copy in a backup restores to a replica that starts after a power loss. A whole copy then has all that was
 //! acknowledged before the backup began. Any other, such as the last survivor's, has every committed entry that the
 //! disk of its node had synced by then, whether or not the node knew of the commit.
+//! A group that is incomplete in a partial point must have the committed entries that the archive had already stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,16 +37,21 @@ pub struct GroupCopy {
 #[derive(Clone, Copy, Debug)]
 pub enum CopySource {
     Replica(ChosenReplica),
-    /// A point of the archive, which does not tell whose replica it has.
-    Point {
-        is_whole: bool,
+    /// A group that is complete in a point of the archive. A point does not record which replica it copied.
+    Point,
+    /// A group that a partial point lists as left out.
+    IncompletePoint {
+        /// The last entry that the point or its parent records as applied.
+        archived: u64,
     },
 }
 
 impl CopySource {
     pub fn is_whole(self) -> bool {
         match self {
-            Self::Replica(ChosenReplica { is_whole, .. }) | Self::Point { is_whole } => is_whole,
+            Self::Replica(replica) => replica.is_whole,
+            Self::Point => true,
+            Self::IncompletePoint { .. } => false,
         }
     }
 }
@@ -101,8 +107,8 @@ impl BackupRestores {
             CopySource::Replica(replica) if replica.is_whole => expected.acknowledged,
             CopySource::Replica(replica) => expected.synced.get(&replica.node).copied().unwrap_or(0),
             // A round may begin while a group has no leader, and all that it then joins must be committed too.
-            CopySource::Point { is_whole: true } => expected.acknowledged.max(last_index(&copy.bytes)),
-            CopySource::Point { is_whole: false } => 0,
+            CopySource::Point => expected.acknowledged.max(last_index(&copy.bytes)),
+            CopySource::IncompletePoint { archived } => archived,
         };
 
         let disk = SimDisk::new(0);

@@ -39,7 +39,7 @@ impl Generation {
         let mut chain = vec![point];
         let mut child = point;
         for earlier in self.points.iter().rev() {
-            if earlier.id == child.parent && earlier.number + 1 == child.number {
+            if earlier.is_parent_of(child) {
                 chain.push(earlier);
                 child = earlier;
             }

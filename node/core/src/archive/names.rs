@@ -51,6 +51,11 @@ impl PointName {
         Timestamp::from_millisecond(self.time_ms).unwrap_or_default()
     }
 
+    /// Whether `child` builds directly on this point.
+    pub fn is_parent_of(&self, child: &Self) -> bool {
+        self.id == child.parent && self.number + 1 == child.number
+    }
+
     fn parse(generation: GenerationName, stem: &str) -> Option<Self> {
         let mut fields = stem.trim_end_matches(".partial").split('-');
         let name = Self {
