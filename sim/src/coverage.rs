@@ -58,7 +58,6 @@ pub const SOMETIMES: &[&str] = &[
     "leader after all nodes lost power",
     "leader replaced before its lease was over",
     "leader replaced that does not know it",
-    "leader went on after a stop in order",
     "learner installed a snapshot",
     "lock renewed",
     "log cut back to a leader's",

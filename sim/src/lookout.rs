@@ -44,8 +44,6 @@ pub struct Lookout {
     /// Groups that slept when the process of their leader ended, and that node.
     asleep_without_leader: BTreeMap<GroupId, u32>,
     after_power_loss: BTreeSet<GroupId>,
-    /// Groups whose leader's node has restarted.
-    begun: BTreeSet<GroupId>,
     /// Founders without power.
     unpowered: BTreeSet<u32>,
     /// Since when nodes are down.
@@ -69,7 +67,6 @@ impl Lookout {
             asleep: BTreeMap::new(),
             asleep_without_leader: BTreeMap::new(),
             after_power_loss: BTreeSet::new(),
-            begun: BTreeSet::new(),
             unpowered: BTreeSet::new(),
             down: BTreeMap::new(),
             stopped: BTreeSet::new(),
@@ -91,7 +88,6 @@ impl Lookout {
             }
             Fault::Start { node } => {
                 self.unpowered.remove(&node);
-                self.begun.extend(self.leaders.iter().filter(|(_, (_, led))| *led == node).map(|(group, _)| *group));
             }
             _ => {}
         }
@@ -190,13 +186,8 @@ impl Lookout {
     fn leads(&mut self, at: Duration, node: u32, group: GroupId, mark: &Mark, views: &[View], history: &mut History) {
         let before = self.leaders.get(&group).copied();
         if before.is_some_and(|(term, _)| term >= mark.term) {
-            if before == Some((mark.term, node)) && self.begun.remove(&group) {
-                history.tell(at, format!("LEADER of group {group}, node {node}, went on in term {}", mark.term));
-                history.count("leader went on after a stop in order");
-            }
             return;
         }
-        self.begun.remove(&group);
         self.leaders.insert(group, (mark.term, node));
         history.tell(at, format!("LEADER of group {group} is node {node} in term {}", mark.term));
         history.count("elections");
