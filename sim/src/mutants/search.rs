@@ -7,7 +7,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use model::planted::Bug;
 use tokio::time::Instant;
 
@@ -37,26 +38,29 @@ impl Search {
         let text = fs::read_to_string(&path).unwrap_or_default();
         let mut failed: BTreeMap<String, usize> = serde_json::from_str(&text).unwrap_or_default();
 
-        for _ in 0..self.seeds_max {
-            if bugs.is_empty() || !has_time() {
-                break;
+        let earlier = failed.clone();
+        let mut started: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut running = FuturesUnordered::new();
+        loop {
+            // A free core takes the next attempt at once, even if another core is working on the same bug.
+            while running.len() < self.jobs && has_time() {
+                let count = |bug: Bug| started.get(bug.name()).copied().unwrap_or(0);
+                let offset = |bug: Bug| earlier.get(bug.name()).copied().unwrap_or(0);
+                let open = bugs.iter().copied().filter(|bug| (count(*bug) as u64) < self.seeds_max);
+                let Some(bug) = open.min_by_key(|bug| (count(*bug), offset(*bug))) else { break };
+                let number = offset(bug) + count(bug);
+                *started.entry(bug.name()).or_default() += 1;
+                running.push(async move { (bug, self.attempt(bug, number).await) });
             }
-            let mut round: Vec<(Bug, usize)> =
-                bugs.iter().map(|bug| (*bug, failed.get(bug.name()).copied().unwrap_or_default())).collect();
-            round.sort_by_key(|(_, number)| *number);
-            let timely = round.into_iter().take_while(|_| has_time());
-            let attempts = timely.map(|(bug, number)| async move { (bug, self.attempt(bug, number).await) });
 
-            let mut ended = stream::iter(attempts).buffer_unordered(self.jobs);
-            while let Some((bug, is_found)) = ended.next().await {
-                if is_found? {
-                    bugs.retain(|other| *other != bug);
-                    failed.remove(bug.name());
-                } else {
-                    *failed.entry(bug.name().to_owned()).or_default() += 1;
-                }
-                fs::write(&path, serde_json::to_string(&failed)?)?;
+            let Some((bug, is_found)) = running.next().await else { break };
+            if is_found? {
+                bugs.retain(|other| *other != bug);
+                failed.remove(bug.name());
+            } else if bugs.contains(&bug) {
+                *failed.entry(bug.name().to_owned()).or_default() += 1;
             }
+            fs::write(&path, serde_json::to_string(&failed)?)?;
         }
         Ok(bugs)
     }
@@ -74,6 +78,8 @@ impl Search {
             run.schedule = schedule;
             let clean = Trial::of(run.seed).fail_fast().run_with(&run.schedule).await;
             let Some(promise) = clean.promise() else {
+                // A parallel attempt may have found the bug too.
+                KeptRun::remove(bug)?;
                 run.write()?;
                 run.print_row(report.promise().unwrap_or_default(), started);
                 return Ok(true);
