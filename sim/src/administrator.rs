@@ -16,7 +16,7 @@ use node_core::config::Secret;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
 use crate::cluster::{State, View};

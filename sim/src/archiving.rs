@@ -15,7 +15,7 @@ use node_core::archive::{RoundState, StoredPoint};
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 

@@ -11,7 +11,7 @@ use node_core::config;
 use node_core::seams::EngineFactory;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::RowKind;
 use storage::engine::sim::SimDisk;
 

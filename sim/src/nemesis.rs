@@ -12,7 +12,7 @@ mod upgrading;
 use model::level::Level;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::draw::{Workload, Workloads, skews_a_clock};
 use crate::fault::Fault;
@@ -161,7 +161,7 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
         play(&scenarios::IDLE, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     } else {
         let enabled = rng.random_range(2..=ALL.len() / 2);
-        let enabled: Vec<&Scenario> = ALL.choose_multiple(&mut rng, enabled).collect();
+        let enabled: Vec<&Scenario> = ALL.sample(&mut rng, enabled).collect();
         for _ in 0..rng.random_range(1..=2) {
             lane(&enabled, nodes, &mut rng, &mut acts);
         }

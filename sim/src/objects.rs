@@ -14,7 +14,7 @@ use node_core::config::{self, ArchiveConfig};
 use node_core::seams::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 

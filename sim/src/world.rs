@@ -41,7 +41,7 @@ use node_core::access::Permit;
 use node_core::rooms::Rooms;
 use node_core::seams::formats::Formats;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.

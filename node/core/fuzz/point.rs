@@ -18,10 +18,11 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let (json, frames) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
     let frames = frames.get(1..).unwrap_or_default();
     let pack = Compression::Zstd.compress(frames).unwrap();
+    let pack_checksum: String = Sha256::digest(&pack).iter().map(|byte| format!("{byte:02x}")).collect();
     let json = String::from_utf8_lossy(json)
         .replace("LENGTH", &pack.len().to_string())
         .replace("BYTES", &frames.len().to_string())
-        .replace("SHA256", &format!("{:x}", Sha256::digest(&pack)));
+        .replace("SHA256", &pack_checksum);
 
     let mut point = b"FLOTILLA\x01\x00".to_vec();
     point.extend(Compression::Zstd.compress(json.as_bytes()).unwrap());

@@ -21,6 +21,7 @@ pub use attempts::{CopyOptions, copy_cluster};
 pub use choice::ChosenReplica;
 pub use copy::retried;
 pub use expired::ExpiredRecords;
+pub(crate) use folder::hex;
 pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
 pub use nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
 pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent};

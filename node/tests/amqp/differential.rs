@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Properties, ShortStr, Table, Value};
 

@@ -14,7 +14,7 @@ use node_core::cluster::NotSecured;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::OnceCell;
 
 use crate::cluster::{State, View};

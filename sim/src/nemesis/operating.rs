@@ -1,7 +1,7 @@
 //! The scenario in which operators rebalance, move, drain, decommission, restart, pause and cancel while nodes fail.
 //! No operation begins shortly before healing, so that all can finish soon after it.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::{MOVED, Stage};

@@ -1,6 +1,6 @@
 //! The scenario in which the cluster's secret changes by three rounds of restarts, and a node joins at any point of it.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::Stage;

@@ -1,7 +1,7 @@
 //! The scenarios of faults. Numbers are the cases of docs/simulation.md.
 //! `Stage` cuts off any fault that would last beyond the time of healing.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::{MOVED, Scenario, Stage, operating, rekeying, upgrading};

@@ -1,7 +1,7 @@
 //! The scenario of a rolling upgrade: each node gets this build in turn, and one may be downgraded and upgraded again.
 //! An operator keeps requesting the newest level of `storage.version`, mostly too early.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::Stage;

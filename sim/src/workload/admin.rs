@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;

@@ -11,7 +11,7 @@ mod slot;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use wire::kafka::messages::FindCoordinatorRequest;
 

@@ -11,7 +11,7 @@ use futures::future::{join, join_all};
 use futures::stream::StreamExt;
 use model::stream::Id;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;
 

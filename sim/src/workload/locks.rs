@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, LocalBoxFuture, join_all};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::streams::client::Client;

@@ -11,7 +11,7 @@ use node_core::peer::hello::{self, Lane};
 use node_core::seams::formats::HELLO;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use turmoil::net::TcpStream;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, join, join_all};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

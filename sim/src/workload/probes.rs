@@ -9,7 +9,7 @@ mod unconfirmed;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Properties, TableBuilder, Value};

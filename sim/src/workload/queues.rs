@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use wire::amqp::method::{Method, exchange, queue};
 use wire::amqp::{Table, TableBuilder, Value};
@@ -69,7 +69,7 @@ const DEAD: Kind = Kind { name: DEAD_LETTERS, is_published: false, consumers: 2,
 /// The kinds that `seed` picks.
 pub fn kinds_of(seed: u64) -> Vec<Kind> {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x9EE5);
-    KINDS.choose_multiple(&mut rng, PLAYED).copied().collect()
+    KINDS.sample(&mut rng, PLAYED).copied().collect()
 }
 
 /// Makes the queues of this seed, through any node.

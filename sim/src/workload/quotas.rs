@@ -12,7 +12,7 @@ use model::stream::Id;
 use node_core::access::Caller;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 use wire::amqp::method::{basic, confirm, queue};
 

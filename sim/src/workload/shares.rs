@@ -16,7 +16,7 @@ use node_core::access::{Caller, Describe};
 use node_core::cursors::{CursorAddress, CursorError, NamedCursorDetail};
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

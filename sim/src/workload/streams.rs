@@ -20,7 +20,7 @@ use node_core::access::{AlterConfigs, Caller};
 use node_core::cursors::CursorAddress;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 
 use super::{SharedHistory, admin, now, probes};

@@ -9,7 +9,7 @@ use model::subject;
 use node_core::access::{Permit, Read};
 use node_core::cursors::{Cursors, RangeBound, ReadRange, StreamEntry, StreamHandle};
 use node_core::rooms::Rooms;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{SharedHistory, now};

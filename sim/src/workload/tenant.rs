@@ -8,7 +8,7 @@ use futures::FutureExt;
 use node_core::access::Caller;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use wire::amqp::Properties;

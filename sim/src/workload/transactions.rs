@@ -13,7 +13,7 @@ use futures::future::{FutureExt, join_all};
 use model::level::Level;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::{SharedHistory, admin, now};

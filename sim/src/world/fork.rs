@@ -11,7 +11,7 @@ use node_core::access::{Caller, Permit};
 use node_core::cluster::random_topic_id;
 use node_core::log::NewRecord;
 use node_core::rooms::Rooms;
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 use crate::checker::fork_named::NewerLogs;

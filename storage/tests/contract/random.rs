@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::GroupId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::sim::SimDisk;
 use storage::{Engine, LogEntry, Op, Options, Reader, ScanLimit, Table, Writer};
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use model::GroupId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::rocks::RocksEngine;
 use storage::{Options, Writer};
 

@@ -1,6 +1,6 @@
 //! The arithmetic of SCRAM: a password is salted, and the salted password gives the keys that a server stores.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
@@ -44,8 +44,8 @@ enum Keyed {
 impl Keyed {
     fn new(hash: Hash, key: &[u8]) -> Self {
         let keyed = match hash {
-            Hash::Sha256 => Mac::new_from_slice(key).map(Self::Sha256),
-            Hash::Sha512 => Mac::new_from_slice(key).map(|mac| Self::Sha512(Box::new(mac))),
+            Hash::Sha256 => Hmac::new_from_slice(key).map(Self::Sha256),
+            Hash::Sha512 => Hmac::new_from_slice(key).map(|mac| Self::Sha512(Box::new(mac))),
         };
         keyed.unwrap_or_else(|_| unreachable!("HMAC takes a key of any length"))
     }

@@ -8,7 +8,7 @@ use model::controller::security::{Algorithm, Password, SaltedHash, ScramKeys, Se
 use model::controller::{Code, Error};
 use model::limits::USERS_MAX;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 use subtle::ConstantTimeEq;
 use wire::sasl::scram::ITERATIONS;

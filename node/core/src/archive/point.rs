@@ -15,7 +15,7 @@ use wire::compression::Compression;
 use super::error::{CHANGED, FormatError, KeyError};
 use super::key::ArchiveKey;
 use super::names::{GenerationName, PointName};
-use crate::backup::{Held, LeftOut};
+use crate::backup::{Held, LeftOut, hex};
 
 const MAGIC: &[u8] = b"FLOTILLA";
 const FORMAT: u8 = 1;
@@ -176,7 +176,7 @@ pub(super) fn wrap(key: Option<&ArchiveKey>, context: &str, bytes: &[u8]) -> Res
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    hex(&Sha256::digest(bytes))
 }
 
 fn checksum(name: &str, bytes: &[u8]) -> [u8; 32] {

@@ -124,7 +124,7 @@ impl PartWriter {
     /// Makes the file durable.
     pub fn finish(self, name: &str) -> Result<BackupFile, Error> {
         self.file.sync_all().map_err(Error::at(&self.path))?;
-        Ok(BackupFile { name: name.to_owned(), bytes: self.bytes, sha256: format!("{:x}", self.hash.finalize()) })
+        Ok(BackupFile { name: name.to_owned(), bytes: self.bytes, sha256: hex(&self.hash.finalize()) })
     }
 }
 
@@ -238,7 +238,7 @@ impl BackupFolder {
             file.consume(count);
             progress(count as u64);
         }
-        Ok(format!("{:x}", hash.finalize()))
+        Ok(hex(&hash.finalize()))
     }
 
     pub(super) fn frames(&self, group: GroupId) -> io::Result<impl Iterator<Item = io::Result<Frame>>> {
@@ -270,7 +270,12 @@ impl BackupFolder {
 
 /// A line as sha256sum writes it.
 fn seal_of(manifest: &[u8]) -> String {
-    format!("{:x}  {MANIFEST}\n", Sha256::digest(manifest))
+    format!("{}  {MANIFEST}\n", hex(&Sha256::digest(manifest)))
+}
+
+/// A checksum as `sha256sum` prints it.
+pub(crate) fn hex(checksum: &[u8]) -> String {
+    checksum.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn unreadable(error: &io::Error) -> String {

@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes};
 use model::NodeId;
 use model::pauses::Pauses;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};

@@ -1,7 +1,7 @@
 //! Proves knowledge of the cluster's secret without revealing it: HMAC-SHA256 over both openings and their nonces, so a
 //! proof is valid for one connection and one direction.
 //! On an encrypted connection the proofs also cover its binding, which a relay between the two nodes cannot match.
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -32,7 +32,7 @@ impl Proof {
 fn mac(secret: &Secret, side: Side, transcript: &[u8]) -> Hmac<Sha256> {
     let mut key = [0; 64];
     key[..32].copy_from_slice(&Sha256::digest(secret.bytes()));
-    let mut mac = <Hmac<Sha256> as Mac>::new((&key).into());
+    let mut mac = Hmac::<Sha256>::new((&key).into());
     mac.update(match side {
         Side::Caller => b"flotilla caller",
         Side::Called => b"flotilla called",

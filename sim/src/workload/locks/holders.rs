@@ -1,7 +1,7 @@
 //! A contender for a lock. It takes the lock with `SET NX PX` and a new token, renews it with `SET IFEQ` or `PEXPIRE`,
 //! and then releases it with `DELEX IFEQ` or lets it expire. It does all that even if it has lost the lock meanwhile.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::history::locks::{Lease, Lock};
 use crate::plan::heal_time;

@@ -1,7 +1,7 @@
 //! A writer of the bucket: reads a key, and sets it on condition that its revision is still the one read.
 //! It never repeats a write.
 
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use super::DUPLICATE_WINDOW;

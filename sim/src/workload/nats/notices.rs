@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::client::{Client, Message, publication};
 use crate::history::nats::{Arrival, NOTICES, Notice};

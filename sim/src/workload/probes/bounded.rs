@@ -1,6 +1,6 @@
 //! Publishes large and small messages to a queue with a limit in bytes, and counts its messages after each.
 
-use rand::Rng;
+use rand::RngExt;
 use wire::amqp::Value;
 
 use super::{Probe, confirming, count, publish};

@@ -7,7 +7,7 @@ use anyhow::Context;
 use futures::future::join_all;
 use model::stream::Id;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use wire::amqp::method::basic;
 use wire::amqp::{Properties, TableBuilder, Value};

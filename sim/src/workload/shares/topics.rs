@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use model::transaction::Outcome;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 use wire::compression::Compression;

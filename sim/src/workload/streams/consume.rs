@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use model::stream::Id;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::client::{self, Client};

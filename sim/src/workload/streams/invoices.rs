@@ -1,7 +1,7 @@
 //! A stream that its two groups clean up. Their workers read with CLAIM and finish with `XACKDEL ACKED` or `XACK`. The
 //! writer also trims and deletes with ACKED, and reads which entries are left.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::client::{Client, LogOf};
 use crate::history::streams::{Acknowledgement, INVOICE_GROUPS};

@@ -2,7 +2,7 @@
 //! A leader that was replaced meanwhile does not know the entry, and would find nothing to do.
 
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 
 use super::client::{Client, LogOf};
 use crate::history::streams::{Emptied, READER};

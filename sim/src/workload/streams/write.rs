@@ -2,7 +2,7 @@
 //! confirmed, and then sometimes once more; never repeats the others; and removes a few of the newest.
 
 use model::stream::Id;
-use rand::Rng;
+use rand::RngExt;
 
 use super::client::{self, Client};
 use super::{KEYS, Limit, PADDING_BYTES, SPARED, STREAM, writing_end};

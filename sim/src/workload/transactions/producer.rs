@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use model::transaction::Outcome;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -86,7 +86,7 @@ impl Whence {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

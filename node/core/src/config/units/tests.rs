@@ -1,6 +1,6 @@
 //! Durations and sizes: the usual forms, the ambiguous ones, and whatever is printed.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 

@@ -3,7 +3,7 @@ use std::ops::Range;
 
 use model::{GroupId, NodeId, ReplicaId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::sim::SimDisk;
 use storage::{DerivedChange, Reader, Writer};
 use tokio::sync::oneshot;
