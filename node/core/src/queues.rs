@@ -45,9 +45,9 @@ pub use restore::{NotRestored, RestorePlan, RestoreRequest};
 pub use rules::Rules;
 pub use streams::KeyError;
 pub use topology::{
-    ArgumentsOf, BindingReport, Declaration, DestinationKind, Draft, ExchangeDeclaration, ExchangeReport,
-    PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, STREAM_IN_NAME_ONLY, Scalar,
-    StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
+    ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
+    ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, STREAM_IN_NAME_ONLY,
+    Scalar, StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
 };
 
 /// The RabbitMQ version that is reported to clients and tools. Some require a minimum, or enable features by it.

@@ -3,6 +3,7 @@ mod deadlines;
 mod history;
 pub mod named;
 mod order;
+mod unused;
 mod verbs;
 
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use model::controller::topology::{Queue, QueueSpec};
 use model::exchange::{Binding, Destination};
 use node_core::access::{Action, Configure, Describe, Permit, Read, Write};
 use node_core::base::message::key_text;
-use node_core::queues::{ConsumeError, DeleteIf, NotDeleted, QueueCounts};
+use node_core::queues::{ConsumeError, DeclaredQueue, DeleteIf, NotDeleted, QueueCounts};
 use wire::amqp::method::queue::{self, Method};
 use wire::amqp::{ShortStr, Table};
 
@@ -63,9 +63,11 @@ impl Channel {
         }
         let rooms = self.session.rooms().clone();
         let vhost = self.session.vhost.clone();
-        let mut is_new = false;
-        let queue = if declare.passive {
-            self.named(Describe, &declare.queue)?.into_inner()
+        let DeclaredQueue { queue, counts } = if declare.passive {
+            let queue = self.named(Describe, &declare.queue)?.into_inner();
+            // The count restarts the timer of `x-expires`, so a declaration with no-wait needs it too.
+            let counts = rooms.queues.cursors().counts(&queue).await;
+            DeclaredQueue { queue, counts }
         } else {
             let name = &*without_breaks(text(&declare.queue)?);
             let parsed = QueueSpec::parse(arguments(&declare.arguments)?).map_err(|error| refused(error.into()))?;
@@ -73,33 +75,25 @@ impl Channel {
             let durable = declare.durable;
             let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
-            match rooms.queues.queue(&vhost, name) {
-                Some(queue) if queue.spec.exclusive != exclusive => {
-                    self.session.authorize(Configure, Resource::queue(&vhost, name))?;
-                    return Err(locked(&queue));
-                }
-                Some(_) => {}
-                None => is_new = true,
+            if let Some(queue) = rooms.queues.queue(&vhost, name).filter(|queue| queue.spec.exclusive != exclusive) {
+                self.session.authorize(Configure, Resource::queue(&vhost, name))?;
+                return Err(locked(&queue));
             }
             let wants_stream = spec.arguments.queue_type.as_deref() == Some("stream");
-            let queue = rooms.queues.declare_queue(&self.session.caller, &vhost, name, spec).await.map_err(refused)?;
+            let declared =
+                rooms.queues.declare_and_count(&self.session.caller, &vhost, name, spec).await.map_err(refused)?;
             // Publishers declare too, so only a later basic.consume can be refused.
-            if queue.is_stream() && !wants_stream {
-                self.session.note_taken_for_queue(&queue);
+            if declared.queue.is_stream() && !wants_stream {
+                self.session.note_taken_for_queue(&declared.queue);
             }
-            queue
+            declared
         };
         if queue.spec.exclusive == Some(self.session.owner) {
             self.session.own(&queue);
         }
         self.last_queue.clone_from(&queue.name);
+        let QueueCounts { ready, consumers, .. } = counts.map_err(|error| unanswered(&queue, error))?;
         if !declare.no_wait {
-            // A new queue is empty. Only a passive declaration is made for its counts, and fails without them.
-            let counts = if is_new { Ok(QueueCounts::default()) } else { rooms.queues.cursors().counts(&queue).await };
-            let QueueCounts { ready, consumers, .. } = match counts {
-                Err(error) if declare.passive => return Err(unanswered(&queue, error)),
-                counts => counts.unwrap_or_default(),
-            };
             let message_count = clamp(ready);
             let consumer_count = clamp(consumers);
             self.put(queue::DeclareOk { queue: ShortStr::shortened(&queue.name), message_count, consumer_count });

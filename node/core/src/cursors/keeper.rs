@@ -13,7 +13,7 @@ use model::controller::topology::{Arguments, Queue};
 use model::cursor::{Batch, CursorCommand};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::queue::gateway::LinkKey;
 use super::queue::leader::Leader;
@@ -228,26 +228,6 @@ impl Cursors {
         self.work("cursor closing", async move {
             if raft.wake().await.is_ok() {
                 let _told_again = raft.propose(vec![payload]).await;
-            }
-        });
-    }
-
-    /// Deletes an auto-delete or expired queue, retrying until it is gone. A deposed leader leaves the queue alone,
-    /// since it does not see the consumers of its successor.
-    pub(super) fn end_queue(&self, topology: Arc<dyn Topology>, handle: Arc<Handle>) {
-        let cursors = self.clone();
-        let queue = handle.queue.clone();
-        let term = handle.local.raft().status_now().term;
-        self.work("queue deletion", async move {
-            while !handle.is_confirmed().await {
-                sleep(SCAN).await;
-                let status = handle.local.raft().status_now();
-                if !status.is_leader || status.term != term || status.stopped.is_some() || cursors.is_over(&queue) {
-                    return;
-                }
-            }
-            while !cursors.is_over(&queue) && !topology.delete(queue.clone()).await {
-                sleep(SCAN).await;
             }
         });
     }

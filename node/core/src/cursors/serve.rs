@@ -115,7 +115,8 @@ impl Cursors {
             }
             Request::Purge => bare(handle.of_queue.ask(Command::Purge)),
             Request::Count => {
-                let response = handle.of_queue.ask(Command::Count);
+                let command = if parts.is_empty() { Command::Count } else { Command::Renew };
+                let response = handle.of_queue.ask(command);
                 bare(async move { confirmed(&handle, response.await).await })
             }
             Request::Peek { from, count } => {

@@ -46,7 +46,8 @@ pub enum Request {
     },
     /// Gateway to leader: drop the ready messages.
     Purge,
-    /// Gateway to leader: count the messages by state.
+    /// Gateway to leader: count the messages by state. A declaration that is not passive adds one part, whose content
+    /// has no meaning. Release 0.3.0 ignores the part.
     Count,
     /// Gateway to leader: which messages are there from this offset on? Their batches are the parts of the answer.
     Peek { from: i64, count: u32 },

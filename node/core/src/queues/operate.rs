@@ -63,7 +63,7 @@ impl Queues {
             self.plan_seek(queue, to).await?;
         }
 
-        match self.cursors().ask_queue(queue, Request::Seek(to)).await?.0 {
+        match self.cursors().ask_queue(queue, Request::Seek(to), &[]).await?.0 {
             Response::Sought(changed) => {
                 Ok(QueueChange { before, after: self.cursors().counts(queue).await?, changed })
             }

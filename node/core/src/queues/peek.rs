@@ -65,7 +65,7 @@ impl Queues {
             return self.peek_stream(queue, ReadRange::tail(RangeBound::Offset(from), count), with_body).await;
         }
         let request = Request::Peek { from, count: count as u32 };
-        let (peeked, parts) = match self.cursors().ask_queue(queue, request).await? {
+        let (peeked, parts) = match self.cursors().ask_queue(queue, request, &[]).await? {
             (Response::Peeked(peeked), parts) => (peeked, parts),
             (other, _) => return Err(ConsumeError::unexpected(&other)),
         };

@@ -15,14 +15,15 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use model::controller::security::{Authorization, Resource};
 use model::controller::topology::{
-    DEFAULT_VHOST, Exchange, ExchangeSpec, GENERATED, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route,
+    DEFAULT_VHOST, EntityKind, Exchange, ExchangeSpec, GENERATED, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route,
     SUBJECTS_EXCHANGE, TopologyChange, VhostMetadata,
 };
 use model::controller::{Command, TopologyCommand, TopologyError};
 use model::exchange::{Binding, Routed};
 use model::level::Level;
+use model::planted::{self, Bug};
 
-use super::Queues;
+use super::{ConsumeError, QueueCounts, Queues};
 use crate::access::{Action, Caller, Configure, Forbidden, Permit, Principal, Run};
 use crate::base::Error;
 use crate::cluster::outcome;
@@ -40,6 +41,15 @@ pub use values::{Scalar, Values};
 
 /// Queues of a virtual host that are deleted at a time.
 const AT_ONCE: usize = 32;
+/// How often a declaration is tried. A second attempt fails only if the new queue is deleted immediately too.
+const DECLARATION_ATTEMPTS: usize = 5;
+
+/// A queue that the controller has created or found.
+pub struct DeclaredQueue {
+    pub queue: Arc<Queue>,
+    /// An error means that the queue's leader has not renewed the queue, so the declaration must not be confirmed.
+    pub counts: Result<QueueCounts, ConsumeError>,
+}
 
 /// Why a change of the topology did not happen, or may not have.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -70,17 +80,50 @@ impl Queues {
         Owner { node: self.node_id(), boot: self.peers.directory().boot(), connection }
     }
 
-    /// Declares a queue, with its topic if it is new. Without a name it gets one.
+    /// Declares a queue, with its topic if it is new. Without a name it gets one. An existing queue is renewed.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Refused, or the controller or the leader of an expiring queue cannot be reached.
     pub async fn declare_queue(
         &self,
         caller: &Caller,
         vhost: &str,
         name: &str,
-        mut spec: QueueSpec,
+        spec: QueueSpec,
     ) -> Result<Arc<Queue>, TopologyFailure> {
+        let DeclaredQueue { queue, counts } = self.declare_and_count(caller, vhost, name, spec).await?;
+        counts.map_err(|error| TopologyFailure::Unavailable(format!("cannot renew queue '{name}': {error}")))?;
+        Ok(queue)
+    }
+
+    /// Like [`Self::declare_queue`], with the queue's counts. If the queue is being deleted, the declaration waits for
+    /// the deletion and creates a new queue.
+    ///
+    /// # Errors
+    /// Refused, or the controller cannot be reached.
+    pub async fn declare_and_count(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        name: &str,
+        spec: QueueSpec,
+    ) -> Result<DeclaredQueue, TopologyFailure> {
+        for _ in 0..DECLARATION_ATTEMPTS {
+            if let Some(declared) = Box::pin(self.try_to_declare(caller, vhost, name, spec.clone())).await? {
+                return Ok(declared);
+            }
+        }
+        Err(TopologyError::NotFound { kind: EntityKind::Queue, name: name.to_owned(), vhost: vhost.to_owned() }.into())
+    }
+
+    /// Returns `None` if the queue was deleted during the attempt.
+    async fn try_to_declare(
+        &self,
+        caller: &Caller,
+        vhost: &str,
+        name: &str,
+        mut spec: QueueSpec,
+    ) -> Result<Option<DeclaredQueue>, TopologyFailure> {
         // An exclusive queue ends with its connection, so RabbitMQ does not compare this flag.
         if let Some(known) = self.queue(vhost, name).filter(|known| known.spec.exclusive.is_some()) {
             spec.durable = known.spec.durable;
@@ -100,11 +143,26 @@ impl Queues {
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
         self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await?;
-        let gone = || TopologyFailure::Unavailable(format!("queue '{name}' was deleted while it was declared"));
-        let queue = self.queue(vhost, &name).inspect(|queue| self.warn_unless_stream(queue)).ok_or_else(gone)?;
+        let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
+        self.warn_unless_stream(&queue);
         // Apply does not compare the order, and another declaration may have come first.
         queue.check_same_order(&spec)?;
-        Ok(queue)
+
+        // A queue that this attempt has created is empty, and the client need not wait for its first leader.
+        if queue.topic == topic {
+            return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
+        }
+        let counts = match self.cursors().renew_queue(&queue).await {
+            Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
+            Err(ConsumeError::NotFound) => return Ok(None),
+            Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),
+            counts => counts,
+        };
+        Ok(Some(DeclaredQueue { queue, counts }))
+    }
+
+    fn is_deleted_when_unused(&self, queue: &Queue) -> bool {
+        !queue.is_stream() && (queue.spec.auto_delete || self.rules(queue).arguments.expires_ms.is_some())
     }
 
     /// Deletes the queue of this name, its bindings, and its topic if that was made for it.

@@ -111,7 +111,7 @@ impl Cursors {
 
     /// Drops the ready messages and returns their number.
     pub async fn purge(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<u64, ConsumeError> {
-        match self.ask_queue(queue, Request::Purge).await?.0 {
+        match self.ask_queue(queue, Request::Purge, &[]).await?.0 {
             Response::Purged(count) => Ok(count),
             other => Err(ConsumeError::unexpected(&other)),
         }
@@ -119,7 +119,16 @@ impl Cursors {
 
     /// Messages in the queue by state.
     pub async fn counts(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
-        match self.ask_queue(queue, Request::Count).await?.0 {
+        self.ask_counts(queue, &[]).await
+    }
+
+    /// Renews the queue for a declaration. If the queue is being deleted, waits for that and returns `NotFound`.
+    pub(crate) async fn renew_queue(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
+        self.ask_counts(queue, &[Bytes::from_static(b"renew")]).await
+    }
+
+    async fn ask_counts(&self, queue: &Arc<Queue>, parts: &[Bytes]) -> Result<QueueCounts, ConsumeError> {
+        match self.ask_queue(queue, Request::Count, parts).await?.0 {
             Response::Counted(counts) => Ok(counts),
             other => Err(ConsumeError::unexpected(&other)),
         }
@@ -130,6 +139,7 @@ impl Cursors {
         &self,
         queue: &Arc<Queue>,
         request: Request,
+        parts: &[Bytes],
     ) -> Result<(Response, Vec<Bytes>), ConsumeError> {
         if !matches!(request, Request::Count) {
             require_cursor(queue)?;
@@ -148,7 +158,7 @@ impl Cursors {
                 }
                 if let Some(leader) = self.router.leader(queue.partition_group).node
                     && let Ok((response, parts)) =
-                        self.send_request(leader, queue.partition_group, request.clone(), Vec::new()).await
+                        self.send_request(leader, queue.partition_group, request.clone(), parts.to_vec()).await
                     && response != Response::NotHere
                 {
                     return Ok((response, parts));

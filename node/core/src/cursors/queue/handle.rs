@@ -65,6 +65,8 @@ pub(in crate::cursors) enum Command {
     ReadTail,
     Purge(ReplySender),
     Count(ReplySender),
+    /// The count for a declaration that is not passive.
+    Renew(ReplySender),
     /// A count that no client has asked for, so it is no use of the queue.
     Recount(ReplySender),
     Length(oneshot::Sender<Length>),
@@ -167,6 +169,7 @@ impl Command {
             | Command::Seek { responder, .. }
             | Command::Purge(responder)
             | Command::Count(responder)
+            | Command::Renew(responder)
             | Command::Recount(responder) => drop(responder.send(Response::NotHere)),
             Command::View { .. } | Command::Length(_) | Command::Missing(_) | Command::ReadTail => {}
         }

@@ -97,6 +97,7 @@ struct Background {
     checked: Checked,
     /// A get that waits for keys or for a check. Later commands wait behind it, since one of them may end its consumer.
     get: Option<Command>,
+    deletion: Option<BoxFuture<'static, ()>>,
 }
 
 impl Leader {
@@ -147,6 +148,7 @@ impl Leader {
                     self.resume_get(&mut commands);
                 }
                 () = self.background.checked.progressed() => self.resume_get(&mut commands),
+                () = unused::replaced(&mut self.background.deletion) => self.restart(),
                 Some(()) = self.discovery.answered() => {}
                 Ok(()) = rules.changed() => self.deliveries.follow(&self.handle.rules()),
                 command = commands.recv(), if takes_commands => match command {

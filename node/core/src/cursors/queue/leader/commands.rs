@@ -89,6 +89,7 @@ impl Leader {
             }
             Command::Purge(responder) => self.pending.change(Change::Purge, responder),
             Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
+            Command::Renew(responder) => self.ask(Question::Renew(responder)),
             Command::Length(responder) => self.ask(Question::Length(responder)),
             Command::Peek { from, count, responder } => {
                 let peeked = handle.stable_cursor(|cursor, end| self.deliveries.peek(cursor, from..end, count, now));

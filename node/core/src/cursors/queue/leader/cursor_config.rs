@@ -1,10 +1,12 @@
 //! Translates a queue's rules, and whether the queue had consumers, to the config that its cursor stores, and back.
 //! The stored config has no field for `had_consumers`, and its bytes cannot change. A backoff of zero stands for it,
 //! which behaves like no backoff. A queue with delayed retry needs the backoff itself, and cannot store the fact.
+//! A negative backoff, which no argument or policy can set, marks the queue for deletion (ADR 037).
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 
 const HAD_CONSUMERS: Backoff = Backoff { first_ms: 0, max_ms: 0 };
+const DELETION_MARK: Backoff = Backoff { first_ms: -1, max_ms: -1 };
 
 pub(super) fn of(rules: &Arguments, had_consumers: bool) -> Config {
     let mut config = rules.cursor();
@@ -16,6 +18,14 @@ pub(super) fn of(rules: &Arguments, had_consumers: bool) -> Config {
 
 pub(super) fn had_consumers(rules: &Arguments, stored: &Config) -> bool {
     rules.retry.is_none() && stored.backoff == Some(HAD_CONSUMERS)
+}
+
+pub(super) fn marked(config: Config) -> Config {
+    Config { backoff: Some(DELETION_MARK), ..config }
+}
+
+pub(super) fn is_marked(stored: &Config) -> bool {
+    stored.backoff == Some(DELETION_MARK)
 }
 
 #[cfg(test)]
@@ -41,6 +51,13 @@ mod tests {
             cursor.apply(at, command, &mut Vec::new()).unwrap();
         }
         assert_eq!((cursor.exception(0).failures, cursor.counts(0).ready), (1, 1));
+    }
+
+    #[test]
+    fn the_stored_deletion_mark_never_changes() {
+        let stored = Config { backoff: Some(Backoff { first_ms: -1, max_ms: -1 }), ..Config::default() };
+        assert_eq!(marked(Config::default()), stored);
+        assert!(is_marked(&stored) && !is_marked(&of(&Arguments::default(), true)));
     }
 
     #[test]

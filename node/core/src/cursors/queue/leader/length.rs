@@ -15,6 +15,8 @@ use crate::peer::queues::{QueueCounts, Response};
 pub(in crate::cursors) enum Question {
     /// The counts that clients see.
     Count(ReplySender),
+    /// The counts for a declaration, which also waits until the queue is renewed.
+    Renew(ReplySender),
     /// The length that decides whether the queue refuses a message.
     Length(oneshot::Sender<Length>),
 }
@@ -84,8 +86,11 @@ impl Leader {
         for (end, question) in std::mem::take(&mut self.counting.questions) {
             let awaits_sizes = self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
             let is_measured = !awaits_sizes && !self.background.checked.is_about_to_reach(end);
+            let may_count = is_measured
+                && !self.discovery.awaits_living(&self.cursors.router)
+                && (!matches!(question, Question::Renew(_)) || self.renew());
             match question {
-                Question::Count(responder) if is_measured && !self.discovery.awaits_living(&self.cursors.router) => {
+                Question::Count(responder) | Question::Renew(responder) if may_count => {
                     let counts = handle.stable_cursor(|cursor, last_stable| {
                         let ready = self.deliveries.ready_below(cursor, last_stable, now.wall);
                         let counts = handle.of_queue.shown().counts(cursor, last_stable, now);

@@ -92,6 +92,10 @@ impl PendingCommit {
         fatal.map(|(_, offsets)| offsets.len()).sum()
     }
 
+    pub(super) fn configures(&self) -> bool {
+        self.commands.iter().any(|command| matches!(command, CursorCommand::Open { .. }))
+    }
+
     pub(super) fn purges(&self) -> bool {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
@@ -322,6 +326,10 @@ pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
 }
 
 impl InFlight {
+    pub(super) fn configures(&self) -> bool {
+        self.pending.configures()
+    }
+
     pub(super) fn deaths(&self) -> usize {
         self.pending.deaths()
     }

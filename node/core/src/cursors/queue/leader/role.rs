@@ -22,6 +22,10 @@ impl Leader {
         let raft = self.handle.local.raft();
         let leads = raft.knows_end();
         let term = raft.status_now().term;
+        // Another leader may have renewed the queue, so a deletion mark must not be proposed in a later term.
+        if self.usage.ending && term != self.term {
+            self.step_down();
+        }
         if leads && term != self.term {
             self.step_down();
             self.term = term;
@@ -40,7 +44,9 @@ impl Leader {
             && self.in_flight.is_none()
             && self.pending.is_empty()
         {
+            self.usage.ending |= self.handle.cursor(|cursor| cursor_config::is_marked(cursor.config())) == Some(true);
             match self.missing_config() {
+                None if self.usage.ending => self.start_deletion(),
                 None => {
                     self.discovery.prolong();
                     self.handle.open.store(true, Ordering::Release);
@@ -61,7 +67,6 @@ impl Leader {
         }
         self.usage.had_consumers =
             self.handle.cursor(|cursor| cursor_config::had_consumers(&rules, cursor.config())) == Some(true);
-        self.usage.ending = false;
 
         let now = Instant::now();
         self.timers.gateways_checked = now;
@@ -91,13 +96,23 @@ impl Leader {
         }
     }
 
+    pub(super) fn wanted_config(&self) -> Config {
+        let queue = &self.handle.queue;
+        // Only the next leader of an auto-delete queue has to know of earlier consumers.
+        let config = cursor_config::of(&self.handle.rules(), queue.spec.auto_delete && self.usage.had_consumers);
+        let config = Config { priority: queue.spec.priority_default(), ..config };
+
+        // In a topic that outlives the queue, the mark would also delete the next queue of that topic.
+        if self.usage.ending && queue.made_topic { cursor_config::marked(config) } else { config }
+    }
+
     /// The config that the cursor needs; `None` if it has that config already, and for a stream.
     pub(super) fn missing_config(&self) -> Option<Config> {
-        let spec = Some(&self.handle.queue.spec).filter(|spec| spec.stream.is_none())?;
-        // Only the next leader of an auto-delete queue has to know of earlier consumers.
-        let config = cursor_config::of(&self.handle.rules(), spec.auto_delete && self.usage.had_consumers);
-        let config = Config { priority: spec.priority_default(), ..config };
+        if self.handle.queue.is_stream() {
+            return None;
+        }
 
+        let config = self.wanted_config();
         let is_stored = self.handle.cursor(|cursor| *cursor.config() == config) == Some(true);
         if is_stored { None } else { Some(config) }
     }
@@ -114,6 +129,13 @@ impl Leader {
         self.deferred = PendingCommit::default();
         self.counting = Counting::default();
         self.background = Background::default();
+        self.usage.ending = false;
+    }
+
+    /// Makes the loop take over again in the same term.
+    pub(super) fn restart(&mut self) {
+        self.step_down();
+        self.term = 0;
     }
 }
 
