@@ -60,6 +60,7 @@ pub mod queue_hung;
 pub mod queue_keeps;
 pub mod queue_one_consumer;
 pub mod queue_order;
+pub mod queue_renewed;
 pub mod queue_settled;
 pub mod queue_times;
 pub mod queue_unconfirmed;
@@ -133,6 +134,7 @@ pub const ALL: &[Checker] = &[
     ("S9 SettledStays", queue_settled::check),
     ("S9 SurplusOnly", queue_bytes::check),
     ("S9 UnconfirmedArrive", queue_unconfirmed::check),
+    ("S9 DeclarationRenews", queue_renewed::check),
     ("S9 JobsOnce", library_once::check),
     ("S10 HungUnfed", queue_hung::check),
     ("S10 ActiveStays", queue_active::check),

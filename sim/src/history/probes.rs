@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// The `x-max-length-bytes` of the probed queues.
 pub const BYTES_MAX: usize = 2_000;
+/// The `x-expires` of the queue that is declared again as it expires.
+pub const EXPIRES: Duration = Duration::from_secs(1);
 
 /// A queue's count of messages, taken after the confirm of the last of `bodies`.
 #[derive(Clone, Debug)]
@@ -47,9 +49,20 @@ pub struct Attempt {
     pub is_confirmed: bool,
 }
 
+/// A successful declaration, a confirmed publish and a passive declaration, in this order on one channel.
+#[derive(Clone, Copy, Debug)]
+pub struct Renewal {
+    /// When the first declaration was sent, and when the passive one was answered.
+    pub from: Duration,
+    pub at: Duration,
+    /// The ready messages; 0 if the queue does not exist.
+    pub count: usize,
+}
+
 #[derive(Default)]
 pub struct Probes {
     pub counts: Vec<Counted>,
+    pub renewals: Vec<Renewal>,
     pub hangs: Vec<Hang>,
     pub waiters: Vec<Waiter>,
     pub attempts: Vec<Attempt>,

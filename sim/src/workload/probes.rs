@@ -1,6 +1,7 @@
 //! Probes of single rules of queues. Each has a queue of its own, and only records what it sees.
 
 mod bounded;
+mod expiring;
 mod hung;
 pub mod ordered;
 mod single;
@@ -56,6 +57,7 @@ pub async fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, task
     tasks.spawn_local(bounded::run(probe()));
     tasks.spawn_local(hung::run(probe()));
     tasks.spawn_local(unconfirmed::run(probe()));
+    tasks.spawn_local(expiring::run(probe()));
 }
 
 async fn confirming(node: u32) -> anyhow::Result<Connection> {

@@ -40,6 +40,16 @@ impl fmt::Display for Forbidden {
     }
 }
 
+/// The server has closed the channel, because the queue does not exist.
+#[derive(Debug)]
+pub struct NoQueue;
+
+impl fmt::Display for NoQueue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the queue does not exist")
+    }
+}
+
 /// A delivered message.
 pub struct Message {
     pub deliver: basic::Deliver,
@@ -242,6 +252,12 @@ impl Connection {
                 }))
                 | Method::Channel(channel::Method::Close(channel::Close { reply_code: ACCESS_REFUSED, .. })) => {
                     bail!(Forbidden)
+                }
+                // A queue without a leader has the same reply code.
+                Method::Channel(channel::Method::Close(close))
+                    if close.reply_text.to_string_lossy().contains("no queue") =>
+                {
+                    bail!(NoQueue)
                 }
                 method @ (Method::Connection(connection::Method::Close(_))
                 | Method::Channel(channel::Method::Close(_))
