@@ -65,8 +65,12 @@ impl Channel {
         let vhost = self.session.vhost.clone();
         let DeclaredQueue { queue, counts } = if declare.passive {
             let queue = self.named(Describe, &declare.queue)?.into_inner();
-            // The count restarts the timer of `x-expires`, so a declaration with no-wait needs it too.
-            let counts = rooms.queues.cursors().counts(&queue).await;
+            // The count restarts the timer of `x-expires`, so a declaration with no-wait may need it too.
+            let counts = if declare.no_wait && !rooms.queues.is_deleted_when_unused(&queue) {
+                Ok(QueueCounts::default())
+            } else {
+                rooms.queues.cursors().counts(&queue).await
+            };
             DeclaredQueue { queue, counts }
         } else {
             let name = &*without_breaks(text(&declare.queue)?);
@@ -80,8 +84,8 @@ impl Channel {
                 return Err(locked(&queue));
             }
             let wants_stream = spec.arguments.queue_type.as_deref() == Some("stream");
-            let declared =
-                rooms.queues.declare_and_count(&self.session.caller, &vhost, name, spec).await.map_err(refused)?;
+            let declaring = rooms.queues.declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
+            let declared = declaring.await.map_err(refused)?;
             // Publishers declare too, so only a later basic.consume can be refused.
             if declared.queue.is_stream() && !wants_stream {
                 self.session.note_taken_for_queue(&declared.queue);

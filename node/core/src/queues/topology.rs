@@ -91,13 +91,13 @@ impl Queues {
         name: &str,
         spec: QueueSpec,
     ) -> Result<Arc<Queue>, TopologyFailure> {
-        let DeclaredQueue { queue, counts } = self.declare_and_count(caller, vhost, name, spec).await?;
+        let DeclaredQueue { queue, counts } = self.declare_and_count(caller, vhost, name, spec, false).await?;
         counts.map_err(|error| TopologyFailure::Unavailable(format!("cannot renew queue '{name}': {error}")))?;
         Ok(queue)
     }
 
     /// Like [`Self::declare_queue`], with the queue's counts. If the queue is being deleted, the declaration waits for
-    /// the deletion and creates a new queue.
+    /// the deletion and creates a new queue. Without `wants_counts`, only a queue that needs a renewal is counted.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached.
@@ -107,9 +107,12 @@ impl Queues {
         vhost: &str,
         name: &str,
         spec: QueueSpec,
+        wants_counts: bool,
     ) -> Result<DeclaredQueue, TopologyFailure> {
         for _ in 0..DECLARATION_ATTEMPTS {
-            if let Some(declared) = Box::pin(self.try_to_declare(caller, vhost, name, spec.clone())).await? {
+            if let Some(declared) =
+                Box::pin(self.try_to_declare(caller, vhost, name, spec.clone(), wants_counts)).await?
+            {
                 return Ok(declared);
             }
         }
@@ -123,6 +126,7 @@ impl Queues {
         vhost: &str,
         name: &str,
         mut spec: QueueSpec,
+        wants_counts: bool,
     ) -> Result<Option<DeclaredQueue>, TopologyFailure> {
         // An exclusive queue ends with its connection, so RabbitMQ does not compare this flag.
         if let Some(known) = self.queue(vhost, name).filter(|known| known.spec.exclusive.is_some()) {
@@ -149,7 +153,8 @@ impl Queues {
         queue.check_same_order(&spec)?;
 
         // A queue that this attempt has created is empty, and the client need not wait for its first leader.
-        if queue.topic == topic {
+        let is_new = queue.topic == topic;
+        if is_new || !(wants_counts || self.is_deleted_when_unused(&queue)) {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
         let counts = match self.cursors().renew_queue(&queue).await {
@@ -161,7 +166,8 @@ impl Queues {
         Ok(Some(DeclaredQueue { queue, counts }))
     }
 
-    fn is_deleted_when_unused(&self, queue: &Queue) -> bool {
+    /// Whether the queue expires or is auto-delete.
+    pub fn is_deleted_when_unused(&self, queue: &Queue) -> bool {
         !queue.is_stream() && (queue.spec.auto_delete || self.rules(queue).arguments.expires_ms.is_some())
     }
 
