@@ -39,7 +39,7 @@ pub struct Tree {
     groups: raft::RaftGroups,
     failover: AbortHandle,
     helpers: JoinSet<()>,
-    /// Ends with the tree, after the Raft groups: nothing else starts the ticks of a resting one again.
+    /// Ends with the tree, after the Raft groups: a sleeping replica may have to wake while the node stops.
     _quiesce: JoinSet<()>,
 }
 
@@ -93,7 +93,7 @@ impl Tree {
     }
 
     /// Transfers this node's leaderships where possible, and stops campaigning in place of dead nodes: if all nodes are
-    /// stopping, the other leaders can then resume their terms after the restart.
+    /// stopping, the other leaders can then be re-elected after the restart.
     pub async fn leave(&self) {
         self.failover.abort();
         failover::leave(&self.router).await;

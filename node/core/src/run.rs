@@ -234,7 +234,7 @@ impl Node {
         Box::pin(async move {
             self.rooms.stop();
             // Wait for a round of heartbeats. If the other nodes are stopping too, no leadership is transferred, and
-            // the leaders resume after the restart.
+            // the same leaders are elected after the restart.
             sleep(self.rooms.config().raft.node_heartbeat * 3 / 2).await;
             self.let_clients_go().await;
 

@@ -114,7 +114,7 @@ pub(super) struct Report {
 struct AttachmentState {
     /// The leader and its term; `None` while detached.
     to: Option<(NodeId, u64)>,
-    /// The leader's boot id, if known. A leader that resumes its term after a restart has lost its attachments.
+    /// The leader's boot id, if known. A leader of 0.3.0 can keep its term across a restart, but not its attachments.
     boot: Option<u64>,
     /// The highest term so far; kept while detached.
     term: u64,
