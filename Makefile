@@ -70,8 +70,8 @@ unit: bootstrap
 	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
-# test: units, three real nodes with Kafka and AMQP clients, a rebalance, kills under load, old data folders, simulated seeds.
-# test-rest: the client matrix, the browser, the previous release, slow scenarios, more seeds. test-all: both.
+# test: the unit tests, a real client of each protocol, a rebalance, kills under load and the README's commands.
+# test-rest: the other integration tests, the doc tests and the simulation. test-all: both.
 test test-rest test-all: bootstrap
 	@deploy/bootstrap test
 	@deploy/test $@ $(T)
@@ -113,7 +113,7 @@ bench-archive: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
 
-# The wake-ups, requests, rows and allocations of one Raft entry. `make test` fails when they change.
+# The wake-ups, requests, rows and allocations of one Raft entry. `make test-rest` fails when they change.
 bench-entry: bootstrap
 	@cargo test --locked --quiet $(PRODUCT) --test groups -- cost:: --nocapture
 

@@ -5,8 +5,13 @@ use harness::{Options, repository};
 use crate::{all_pass_on, all_pass_with_kills};
 
 #[test]
+fn nats_py_works_and_continues_after_a_kill() {
+    all_pass_with_kills(&["nats-py"]);
+}
+
+#[test]
 fn nats_py_works_beside_the_other_protocols_and_goes_on_after_a_kill() {
-    all_pass_with_kills(&["nats-doors", "nats-py", "nats-ttl", "nats-pauses"]);
+    all_pass_with_kills(&["nats-doors", "nats-ttl", "nats-pauses"]);
 }
 
 #[test]

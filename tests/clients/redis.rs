@@ -23,10 +23,15 @@ fn goes_on_after_a_kill(cluster: &mut Cluster, program: &str) -> u32 {
 }
 
 #[test]
+fn redis_py_works_with_streams() {
+    all_pass_on(with_hasty_retention(), &["--streams", "redis-py"]);
+}
+
+#[test]
 fn redis_py_and_redis_cli_work_with_streams_and_go_on_after_a_kill() {
     let _turn = turn();
     let mut cluster = Cluster::start(Options { nats: true, ..with_hasty_retention() });
-    assert_all_pass(&cluster, &["--streams", "redis-py", "redis-cli", "redis-keys", "redis-doors", "redis-channels"]);
+    assert_all_pass(&cluster, &["--streams", "redis-cli", "redis-keys", "redis-doors", "redis-channels"]);
     let transactions = repository().join("tests/clients/python/transaction_streams.py");
     assert_all_pass(&cluster, &["--python", transactions.to_str().expect("the path is UTF-8")]);
 

@@ -64,10 +64,15 @@ fn the_manual_has_a_current_reference() {
 }
 
 #[test]
+fn the_manual_runs_the_readme() {
+    passes_on_a_new_cluster("dev.py", &["README.md"]);
+}
+
+#[test]
 fn the_manual_runs_on_a_dev_cluster() {
     let files = fs::read_dir(repository().join("docs")).expect("the manual's folder");
     let names = files.map(|file| format!("docs/{}", file.expect("a file").file_name().to_string_lossy()));
-    for page in names.filter(|name| name.ends_with(".md")).chain(["README.md".to_owned()]) {
+    for page in names.filter(|name| name.ends_with(".md")) {
         let mut others = [WORKER, INSTALL].into_iter().chain(ON_MACHINES).chain(BESIDE_A_PEER);
         let runs_elsewhere = others.any(|other| page == other);
         let text = fs::read_to_string(repository().join(&page)).expect("a page is text");
