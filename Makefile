@@ -2,15 +2,21 @@
 # CARGO_TARGET_DIR and FLOTILLA_CACHE are honoured; the RocksDB library is built once per machine (deploy/rocksdb-static).
 SHELL := /bin/bash
 TARGET = $(or $(CARGO_TARGET_DIR),target)
+CACHE = $(or $(FLOTILLA_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/flotilla)
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap sim-mutants
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+
+# Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
+bootstrap: rocksdb
+	@deploy/bootstrap test
+	@tests/clients/run --python -c pass # installs the Python clients
 
 # Cargo would compile RocksDB too, but without showing progress.
-bootstrap:
+rocksdb:
 	@deploy/bootstrap build
 	@deploy/rocksdb-static > /dev/null
 
@@ -37,13 +43,18 @@ image: $(if $(BINARY),,build)
 release:
 	@deploy/release "$(VERSION)" "$(TARGET)/v$(VERSION)"
 
+# Checks the dependencies against deny.toml, and downloads the RustSec advisories. ARGS='bans licenses sources' works offline.
+deny:
+	@deploy/bootstrap deny
+	@"$(CACHE)/deny/bin/cargo-deny" --locked --workspace --all-features check $(ARGS)
+
 # After a change of the chart; needs helm.
 manifests:
 	@chart=$$(helm template flotilla deploy/helm/flotilla) && \
 	  printf '%s\n' '# The Helm chart with its default values, written by `make manifests`.' "$$chart" > deploy/kubernetes.yaml
 
 # The formatter, the linters and the laws of tests/tidy. Changes nothing.
-check: bootstrap
+check: rocksdb
 	@deploy/bootstrap check
 	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
 	pyflakes3 docs/move tests/cli tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
@@ -65,14 +76,14 @@ check: bootstrap
 # The tests inside the crates: no process is started, and no client is needed.
 # P=core tests one package, named by its folder.
 PACKAGE = $(if $(wildcard node/$(P)/Cargo.toml),flotilla-$(P),$(P))
-unit: bootstrap
+unit: rocksdb
 	@deploy/bootstrap unit
 	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
 # test: the unit tests, a real client of each protocol, a rebalance, kills under load and the README's commands.
 # test-rest: the other integration tests, the doc tests and the simulation. test-all: both.
-test test-rest test-all: bootstrap
+test test-rest test-all: rocksdb
 	@deploy/bootstrap test
 	@deploy/test $@ $(T)
 
@@ -114,7 +125,7 @@ bench-archive: build
 	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
 
 # The wake-ups, requests, rows and allocations of one Raft entry. `make test-rest` fails when they change.
-bench-entry: bootstrap
+bench-entry: rocksdb
 	@cargo test --locked --quiet $(PRODUCT) --test groups -- cost:: --nocapture
 
 # The instructions of a produce and a fetch, without rules and with the most that a cluster takes. Needs valgrind.

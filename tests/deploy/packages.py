@@ -54,7 +54,7 @@ def release() -> None:
             (copy / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(REPOSITORY / file, copy / file)
     os.chdir(copy)
-    Path("Makefile").write_text('verify:\n\ttest -z "$$RED"\npackage:\n\tmkdir $(OUT)\n')
+    Path("Makefile").write_text('deny:\n\ttest -z "$$DENIED"\nverify:\n\ttest -z "$$RED"\npackage:\n\tmkdir $(OUT)\n')
     Path("CHANGELOG.md").write_text("# Changelog\n## 9.8.7 (unreleased)\n### New\nnews\n## 9.8.6\nhistory\n")
     (WORK / "gitconfig").write_text("[user]\nname = Test\nemail = test@example.invalid\n")
     os.environ.update(GIT_CONFIG_GLOBAL=str(WORK / "gitconfig"), CARGO_NET_OFFLINE="true")
@@ -62,6 +62,7 @@ def release() -> None:
 
     assert not succeeds("deploy/release", "9.8.8", out), "a version without notes"
     assert not succeeds("env", "RED=1", "deploy/release", "9.8.7", out), "failing tests"
+    assert not succeeds("env", "DENIED=1", "deploy/release", "9.8.7", out), "a dependency that cargo-deny rejects"
     assert run("git", "status", "--porcelain") == run("git", "tag") == ""
 
     run("deploy/release", "9.8.7", out)
