@@ -169,7 +169,7 @@ pub async fn read_length(io: &mut (impl AsyncRead + Unpin), max: usize) -> io::R
 /// Reads the `length` bytes that [`read_length`] announced. The buffer grows as bytes arrive. Not cancel safe.
 ///
 /// # Errors
-/// The connection or [`Frame::decode`] fails. `TimedOut` if nothing arrives for [`STALL_MAX`], since the reader holds
+/// The connection or [`Frame::decode`] fails. `TimedOut` if nothing arrives for `STALL_MAX`, since the reader holds
 /// budget that other connections wait for.
 pub async fn read_rest(io: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Frame> {
     let mut bytes = BytesMut::with_capacity(length.min(1 << 20));

@@ -21,7 +21,7 @@ const DELETED_RANGES_MAX: u32 = 1_000;
 /// The tunable options. The defaults measure best on two cores and one disk.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
-    /// The largest size of a log memtable, used at a high write rate ([`super::memtables`]).
+    /// The largest size of a log memtable, used at a high write rate (see the module `memtables`).
     pub memtable_bytes: usize,
     /// Log memtables of that size before writers wait: the full ones flush while the next fills.
     pub memtables: i32,

@@ -167,7 +167,7 @@ impl Queues {
     }
 
     /// Proposes a command of a [`Draft`], and waits until a new queue has a leader.
-    /// The caller calls [`Cluster::spread`] after the last one.
+    /// The caller calls [`crate::cluster::Cluster::spread`] after the last one.
     ///
     /// # Errors
     /// Refused, or the controller cannot be reached for about a minute.
