@@ -53,24 +53,23 @@ manifests:
 	@chart=$$(helm template flotilla deploy/helm/flotilla) && \
 	  printf '%s\n' '# The Helm chart with its default values, written by `make manifests`.' "$$chart" > deploy/kubernetes.yaml
 
-# The formatter, the linters and the laws of tests/tidy. Changes nothing.
-check: rocksdb
+# The linters for Python, Go, JavaScript and shell.
+lint:
 	@deploy/bootstrap check
-	shellcheck tests/clients/login.sh tests/clients/redis-cli.sh node/embedded/tests/outside/run $$(grep -rlE '^#!.*sh$$' deploy .ci tests/manual)
-	pyflakes3 docs/move tests/cli tests/bench-rules tests/deploy tests/manual tests/security tests/baseline/client tests/clients/python/login.py tests/clients/python/rights.py \
-	  tests/clients/python/backup_transactions.py tests/clients/python/archive*.py \
-	  tests/bench-growth tests/bench-peers/run tests/bench-peers/*.py tests/clients/python/redis_*.py tests/clients/python/order_*.py tests/clients/python/pika_streams.py \
-	  tests/clients/python/share_*.py \
-	  tests/clients/python/quota_*.py \
-	  tests/clients/python/transaction_queues.py \
-	  tests/clients/python/transaction_streams.py \
-	  tests/clients/python/nats_*.py tests/clients/python/upgrade.py tests/clients/python/any_message.py tests/clients/python/closing.py \
-	  tests/clients/python/matrix.py tests/clients/python/late_end.py tests/kinds
-	tests/manual/vet
+	tests/tidy/lint
+
+# The fuzz crates use the product's versions of all shared dependencies. Cargo adds libFuzzer to this copy.
+tests/fuzz/Cargo.lock: Cargo.lock
+	cp $< $@
+
+# The formatter, the linters, the API documentation, the fuzz targets and the rules of tests/tidy. Changes no source file.
+# With --examples, `cargo doc` resolves features as Clippy does, and reuses the dependencies that Clippy has checked.
+check: rocksdb lint tests/fuzz/Cargo.lock
 	cargo fmt --all --check
 	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
 	cargo clippy --locked -p sim -p flotilla-embedded --no-default-features --features flotilla-embedded/temporary --all-targets -- -D warnings
-	tests/console/run --lint
+	RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --keep-going $(PRODUCT) --lib --examples
+	cargo check --manifest-path tests/fuzz/Cargo.toml --target-dir "$(TARGET)"
 	cargo test --locked --quiet $(PRODUCT) --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.

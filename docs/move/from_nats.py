@@ -114,7 +114,7 @@ async def copy_messages(source: Client, target: Client, config: Json, sequence: 
             lost.add("the age of the messages with a TTL, which counts from the copy")
         kept += [(SEQUENCE, str(sequence)), (TIME, original["time"])]
         payload = base64.b64decode(original.get("data", ""))
-        stored = {"duplicate": True}
+        stored: dict[str, Any] = {"duplicate": True}
         while stored.get("duplicate"):
             stored = json.loads((await target.request(subject, payload, TIMEOUT_SECONDS, headers=kept)).data)
         if "error" in stored:
