@@ -20,7 +20,7 @@ def files() -> Iterator[Path]:
 
 def pages() -> list[Path]:
     """The pages of the manual."""
-    at_the_top = [REPOSITORY / name for name in ("README.md", "ARCHITECTURE.md", "SECURITY.md")]
+    at_the_top = [REPOSITORY / name for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")]
     return [*at_the_top, *sorted(REPOSITORY.glob("docs/*.md"))]
 
 
