@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::entropy::mix;
 use crate::plan::keeps_a_link_cut;
 
-/// With this value the seeds of `make test` cover every pair, which a test checks.
+/// With this value the seeds of `make test-rest` cover every pair, which a test checks.
 const SALT: u64 = 0x9040;
 
 /// One seed in so many gets `locks`, and only such other workloads as let [`skews_a_clock`] hold.
