@@ -129,8 +129,8 @@ async fn a_throttled_client_shows_in_the_list_the_console_and_the_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_the_previous_release_answers_for_its_amqp_clients() {
-    let nodes = start(Formats::PREVIOUS).await;
+async fn a_node_of_peer_format_17_answers_for_its_amqp_clients() {
+    let nodes = start(Formats::RELEASE_0_2).await;
     let amqp = Frames::channel(&nodes[1]).await;
     let row = listed(&nodes[0], |row| row["protocol"] == "amqp").await;
     assert_eq!(row["traffic"], Value::Null);

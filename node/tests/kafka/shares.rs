@@ -142,7 +142,7 @@ async fn every_api_refuses_a_user_without_the_group() {
 
 #[tokio::test]
 async fn a_cluster_at_level_4_has_no_share_groups() {
-    let node = start_with_doors(Formats::PREVIOUS).await;
+    let node = start_with_doors(Formats::RELEASE_0_2).await;
     let topic = node.topic(TOPIC, 1).await;
     let mut ann = Member::new(node.client().await, "ann", topic);
     assert_eq!(codes(&mut ann).await, [ErrorCode::UnsupportedVersion; 7]);

@@ -461,7 +461,7 @@ async fn every_version_refuses_a_user_without_the_transactional_id() {
 #[tokio::test]
 async fn a_cluster_at_level_4_refuses_a_transactional_id_for_good() {
     const REFUSED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
-    let nodes = [start_with_doors(Formats::PREVIOUS).await];
+    let nodes = [start_with_doors(Formats::RELEASE_0_2).await];
     nodes[0].topic(TOPIC, 1).await;
     assert_eq!(finalized_level(&nodes[0]).await, None);
 

@@ -65,5 +65,5 @@ async fn an_indexed_stream_is_searched_counted_and_purged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_serves_storage_level_4() {
-    search_an_indexed_stream(Formats::PREVIOUS).await;
+    search_an_indexed_stream(Formats::RELEASE_0_2).await;
 }

@@ -9,7 +9,7 @@ use crate::support::node::{Node, start_with_doors};
 
 /// A node, and a client of its stream `jobs`.
 pub async fn start_with_jobs(count: usize) -> (Node, Nats) {
-    start_with_formats(Formats::PREVIOUS, count).await
+    start_with_formats(Formats::RELEASE_0_2, count).await
 }
 
 pub async fn start_with_formats(formats: Formats, count: usize) -> (Node, Nats) {

@@ -165,7 +165,7 @@ async fn a_listing_has_the_keys_that_are_being_overwritten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_has_the_keys_that_are_being_overwritten_at_level_4() {
-    list_keys_that_are_overwritten(Formats::PREVIOUS).await;
+    list_keys_that_are_overwritten(Formats::RELEASE_0_2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

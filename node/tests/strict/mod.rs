@@ -55,7 +55,7 @@ async fn is_lenient(node: &Node) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_alone_is_served_and_listed_until_the_finalized_cluster_is_closed_again() {
     let owner = Caller::owner();
-    let node = closed(Formats::PREVIOUS).await;
+    let node = closed(Formats::RELEASE_0_2).await;
     assert!(is_lenient(&node).await);
     close(&node).await.unwrap();
     assert!(node.rooms().cluster.secure_one(&owner, SecurityChange::MakeStrict).await.is_err());
@@ -159,7 +159,7 @@ fn is_answered(client: &mut Nats, subject: &str, body: &Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete_it() {
-    for (formats, is_lenient) in [(Formats::PREVIOUS, true), (Formats::OURS, false)] {
+    for (formats, is_lenient) in [(Formats::RELEASE_0_2, true), (Formats::PREVIOUS, false), (Formats::OURS, false)] {
         let node = closed(formats).await;
         secure(&node, SecurityChange::AddAcl(acl(Operation::All, Kind::Topic, "orders"))).await;
         secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Group, ANY))).await;

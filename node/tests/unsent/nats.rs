@@ -59,7 +59,7 @@ async fn a_pull_whose_inbox_is_gone_uses_up_no_delivery() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_whose_inbox_is_gone_uses_up_no_delivery_at_level_4() {
-    abandon_a_pull(Formats::PREVIOUS, json!({"max_deliver": 1})).await;
+    abandon_a_pull(Formats::RELEASE_0_2, json!({"max_deliver": 1})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
