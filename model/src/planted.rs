@@ -134,6 +134,7 @@ bugs! {
     ForwardedForEachMatch = "a channel's message goes to a node once for the channel and once for each pattern (its subscribers get it twice)",
     ResendJudgedAnew = "a node's own resend of a conditional append is judged anew (SET NX loses against its first copy, and nobody wins)",
     LateBatchOpens = "a first batch that arrives after its marker opens a transaction that nobody ends (KIP-664: readers stop for good)",
+    ReusedSequenceAcknowledged = "a batch with the sequence numbers of an abandoned one counts as its retry (a committed transaction lacks records)",
     HeldAbortedDropped = "a pass that saves space drops aborted records that a share group has yet to finish (no dead letter, and their keys overtake)",
     AnybodyAcknowledges = "a share group takes the verdict of a member that does not hold the record (a late release gives it two holders)",
     DismissAccepts = "the records of a share session that ends count as accepted (the jobs of a worker that dies are lost)",

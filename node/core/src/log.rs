@@ -5,6 +5,7 @@ mod admission;
 mod append;
 mod browse;
 mod compact;
+mod duplicates;
 pub(crate) mod entries;
 pub(crate) mod linger;
 mod locate;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::limits::PRODUCER_BATCHES_KEPT;
 use model::planted::{self, Bug};
+use model::record::BatchFacts;
 use node_core::base::Leader;
 use tokio::time::Instant;
 use wire::kafka::{ErrorCode, Uuid};
@@ -74,14 +75,23 @@ impl Refused {
     }
 }
 
+/// A transactional batch that its client has been told to retry.
+struct Unacknowledged {
+    failure: Failure,
+    next_sequence: i32,
+}
+
 #[derive(Default)]
-pub(super) struct Refusals(BTreeMap<Key, Refused>);
+pub(super) struct Refusals {
+    recent: BTreeMap<Key, Refused>,
+    unacknowledged: BTreeMap<Key, Unacknowledged>,
+}
 
 impl Refusals {
     /// Call it once for each request.
     pub(super) fn make_room(&mut self) {
-        if self.0.len() >= PARTITIONS_MAX {
-            self.0.retain(|_, refused| refused.is_fresh());
+        if self.recent.len() >= PARTITIONS_MAX {
+            self.recent.retain(|_, refused| refused.is_fresh());
         }
     }
 
@@ -91,7 +101,7 @@ impl Refusals {
         key: Key,
         append: impl FnOnce() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        if let Some(refused) = self.0.get(&key).filter(|refused| refused.is_fresh()) {
+        if let Some(refused) = self.recent.get(&key).filter(|refused| refused.is_fresh()) {
             return Err(refused.failure.clone());
         }
         append().inspect_err(|failure| self.note(key, failure, None))
@@ -105,7 +115,7 @@ impl Refusals {
             self.note(key, failure, Some(Instant::now()));
             return outcome;
         }
-        let Some(refused) = self.0.get_mut(&key) else { return outcome };
+        let Some(refused) = self.recent.get_mut(&key) else { return outcome };
 
         let outcome = outcome.map_err(|failure| match failure.refusal.code {
             ErrorCode::OutOfOrderSequenceNumber => refused.failure.clone(),
@@ -114,15 +124,41 @@ impl Refusals {
         // A refusal that is not answered yet belongs to a later batch.
         refused.behind -= usize::from(refused.answered.is_some());
         if refused.behind == 0 {
-            self.0.remove(&key);
+            self.recent.remove(&key);
         }
         outcome
     }
 
+    /// Makes the client retry a stored batch if it has to retry the preceding one. librdkafka takes a success as the
+    /// acknowledgement of all earlier batches, but an abandoned batch may hold their sequence numbers (ADR 032).
+    /// Call it in the order of the requests.
+    pub(super) fn acknowledge_in_order<T>(
+        &mut self,
+        key: Key,
+        batch: &BatchFacts,
+        outcome: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let preceding = self.unacknowledged.remove(&key).filter(|last| last.next_sequence == batch.base_sequence);
+        let failure = match (outcome, preceding) {
+            (Ok(appended), None) => return Ok(appended),
+            (Ok(_), Some(preceding)) => preceding.failure,
+            (Err(failure), _) => failure,
+        };
+
+        if PASSING.contains(&failure.refusal.code) {
+            if self.unacknowledged.len() >= PARTITIONS_MAX {
+                self.unacknowledged.pop_first();
+            }
+            let next_sequence = batch.base_sequence.wrapping_add(batch.record_count) & i32::MAX;
+            self.unacknowledged.insert(key, Unacknowledged { failure: failure.clone(), next_sequence });
+        }
+        Err(failure)
+    }
+
     fn note(&mut self, key: Key, failure: &Failure, answered: Option<Instant>) {
-        if failure.leaves_gap() && (self.0.len() < PARTITIONS_MAX || self.0.contains_key(&key)) {
+        if failure.leaves_gap() && (self.recent.len() < PARTITIONS_MAX || self.recent.contains_key(&key)) {
             let failure = Failure { is_repeated: true, ..failure.clone() };
-            self.0.insert(key, Refused { failure, answered, behind: PRODUCER_BATCHES_KEPT });
+            self.recent.insert(key, Refused { failure, answered, behind: PRODUCER_BATCHES_KEPT });
         }
     }
 }
@@ -166,6 +202,21 @@ mod tests {
         let third = refusals.unless_behind(KEY, || failed(NotLeaderOrFollower));
         assert_eq!(code(refusals.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
         assert_eq!(code(refusals.answer(KEY, third)), NotLeaderOrFollower);
+    }
+
+    #[test]
+    fn no_batch_is_acknowledged_before_the_retry_of_the_preceding_one() {
+        let mut refusals = Refusals::default();
+        let mut answer = |base_sequence: i32, outcome: Result<(), Failure>| {
+            let batch = BatchFacts { base_sequence, ..model::record::sample_facts(2, 0) };
+            code(refusals.acknowledge_in_order(KEY, &batch, outcome))
+        };
+        answer(0, failed(NotLeaderOrFollower));
+        assert_eq!([2, 4].map(|sequence| answer(sequence, Ok(()))), [NotLeaderOrFollower; 2]);
+        assert_eq!([0, 2, 4, 6].map(|sequence| answer(sequence, Ok(()))), [ErrorCode::None; 4]);
+
+        answer(8, failed(ErrorCode::InvalidRecord));
+        assert_eq!(answer(10, Ok(())), ErrorCode::None, "a final error is not repeated");
     }
 
     #[test]

@@ -312,6 +312,28 @@ async fn late_offsets_on_an_abandoned_connection_spare_those_of_the_next_transac
 }
 
 #[tokio::test]
+async fn a_new_leader_rejects_a_reused_sequence_number_and_acknowledges_a_retry() {
+    let mut nodes = start_three().await;
+    nodes[0].topic(TOPIC, 1).await;
+    let mut producer = Producer::start(&nodes, "tx", TV1).await;
+    let aborted = producer.batch(0, "aborted");
+    let open = producer.batch(0, "open");
+    assert_eq!(producer.add(&[0]).await, [OK]);
+    assert_eq!(producer.send(&nodes, &aborted).await, OK);
+    assert_eq!(producer.abort().await, OK);
+    assert_eq!(producer.add(&[0]).await, [OK]);
+    assert_eq!(producer.send(&nodes, &open).await, OK);
+
+    let mut codes = Vec::new();
+    for node in &nodes {
+        codes.push(only(&node.client().await.call(12, &fetch(0)).await).error_code);
+    }
+    drop(nodes.remove(codes.iter().position(|code| *code == 0).expect("a node leads the partition")));
+    assert_eq!(producer.send(&nodes, &aborted).await, ErrorCode::UnknownProducerId);
+    assert_eq!(producer.send(&nodes, &open).await, OK);
+}
+
+#[tokio::test]
 async fn what_arrives_after_the_marker_opens_no_transaction() {
     let nodes = ready().await;
     for (version, refusal) in [(TV1, ErrorCode::InvalidTxnState), (TV2, ErrorCode::InvalidProducerEpoch)] {

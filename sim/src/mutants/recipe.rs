@@ -90,7 +90,9 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::EveryCursorPins => streams::limit_of(seed) == streams::Limit::Bytes,
         Bug::AbortedWinsKey | Bug::PendingOffsetsCount => transactions::favourite_of(seed) == Ending::Abort,
         Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
-        Bug::OpenRecordMissing | Bug::LateEndRuns => transactions::favourite_of(seed) == Ending::Commit,
+        Bug::OpenRecordMissing | Bug::LateEndRuns | Bug::ReusedSequenceAcknowledged => {
+            transactions::favourite_of(seed) == Ending::Commit
+        }
         // Records wait longest behind their keys.
         Bug::HeldAbortedDropped => shares::is_ordered(seed) && !shares::reads_committed(seed),
         Bug::AnybodyAcknowledges | Bug::DismissAccepts | Bug::RecallCounts => !shares::is_ordered(seed),
@@ -163,6 +165,7 @@ fn of_coordinators(bug: Bug) -> Option<Recipe> {
         ZombieCommit | DoubleOwner | OwnerNotAwaited | LostRebalance | InstanceNotFenced => Recipe::new(&[Groups], &[]),
         CommitUncommitted => Recipe::new(&[Groups], &[DEPOSALS]),
         OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
+        ReusedSequenceAcknowledged => Recipe::new(&[Transactions], &[]),
         RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
         LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
         AnybodyAcknowledges | DismissAccepts | HeldAbortedDropped => Recipe::new(&[Shares], &[]),

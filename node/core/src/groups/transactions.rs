@@ -1,6 +1,7 @@
 //! Kafka's transactions (ADR 032): the entries for producers, and the answers to other nodes. The coordinator of an id
 //! is the shard that its name hashes to, as for a group. That shard's actor does what follows a decision.
 //! Invariant: a request whose outcome is unknown gets an error that makes its client ask again.
+mod abandoned;
 mod abort;
 mod markers;
 mod old_rows;
@@ -44,6 +45,9 @@ pub enum TransactionError {
     /// Nothing was written.
     #[error("the transaction's coordinator has not confirmed the write; send it again")]
     Unverified,
+    /// The batch was not written, and its transaction must not commit.
+    #[error("another batch has used these sequence numbers; abort the transaction and initialize the producer again")]
+    ReusedSequence,
     /// Only of a produce.
     #[error(transparent)]
     Log(#[from] base::Error),

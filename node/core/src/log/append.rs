@@ -178,6 +178,6 @@ fn records_in(batch: &Bytes) -> u64 {
 
 fn appended(local: &LocalPartition, committed: Committed) -> AppendResult {
     let log_start = local.raft().partition(|machine| machine.log_start()).unwrap_or(-1);
-    let Committed { base_offset, stamped_ms: log_append_time_ms, .. } = committed;
-    AppendResult { base_offset, log_append_time_ms, log_start }
+    let Committed { base_offset, is_duplicate, stamped_ms: log_append_time_ms, .. } = committed;
+    AppendResult { base_offset, is_duplicate, log_append_time_ms, log_start }
 }

@@ -142,7 +142,9 @@ fn verdict(replies: &[AppendReply], stamped_ms: Option<i64>) -> Result<Committed
         }
     }
     let base_offset = first.ok_or_else(|| Refused::Stopped("no reply for this job's batches".to_owned()))?;
-    Ok(Committed { base_offset, stamped_ms, id })
+    let is_duplicate =
+        matches!(replies, [AppendReply::Duplicate { .. } | AppendReply::Identified { is_new: false, .. }, ..]);
+    Ok(Committed { base_offset, is_duplicate, stamped_ms, id })
 }
 
 #[cfg(test)]
@@ -223,9 +225,10 @@ mod tests {
                 AppendReply::Err(refused),
             ]),
         );
-        let committed = |base_offset| Ok(Ok(Committed { base_offset, stamped_ms: None, id: None }));
-        assert_eq!(first_outcome.try_recv(), committed(3));
-        assert_eq!(second_outcome.try_recv(), committed(10));
+        let committed =
+            |base_offset, is_duplicate| Ok(Ok(Committed { base_offset, is_duplicate, stamped_ms: None, id: None }));
+        assert_eq!(first_outcome.try_recv(), committed(3, true));
+        assert_eq!(second_outcome.try_recv(), committed(10, false));
         assert_eq!(third_outcome.try_recv(), Ok(Err(Refused::Rejected(refused))));
     }
 

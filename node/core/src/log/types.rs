@@ -25,6 +25,8 @@ pub struct AppendRequest {
 pub struct AppendResult {
     /// Offset of the first record; the original one when the batch was a producer's retry.
     pub base_offset: i64,
+    /// Whether the first batch was a duplicate, and so was not appended.
+    pub is_duplicate: bool,
     /// The timestamp stamped by this leader (milliseconds), if the topic uses LogAppendTime.
     pub log_append_time_ms: Option<i64>,
     /// First offset that exists.

@@ -39,6 +39,8 @@ impl AppendJob {
 pub struct Committed {
     /// Offset of the job's first record.
     pub base_offset: i64,
+    /// Whether the first batch was a duplicate, and so was not appended.
+    pub is_duplicate: bool,
     /// Time stamped on it, if any.
     pub stamped_ms: Option<i64>,
     /// The id of that record, if the job has asked for it.

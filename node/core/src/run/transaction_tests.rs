@@ -1,4 +1,5 @@
 //! Transactions through the entries of their room, on one real node in paused time.
+mod abandoned_tests;
 mod limit_tests;
 
 use model::assign::Spot;
@@ -67,9 +68,15 @@ impl Client {
     }
 
     fn batch(&self, index: i32, sequence: i32) -> AppendRequest {
+        self.batch_of(index, sequence, &["order"])
+    }
+
+    fn batch_of(&self, index: i32, sequence: i32, values: &[&str]) -> AppendRequest {
         let ProducerEpoch { id, epoch } = self.producer;
         let mut batch = BatchBuilder::new(Compression::None).producer(id, epoch, sequence).transactional();
-        batch.push(self.rooms.clock().wall_ms(), None, Some(b"order"));
+        for value in values {
+            batch.push(self.rooms.clock().wall_ms(), None, Some(value.as_bytes()));
+        }
         AppendRequest {
             partition: partition(index),
             batches: vec![batch.build().unwrap()],
@@ -80,9 +87,13 @@ impl Client {
 
     /// Sends one request at once; the future gives the offset.
     fn send(&self, id: &str, index: i32, sequence: i32) -> BoxFuture<'static, Result<i64, TransactionError>> {
-        let mut produce =
-            self.rooms.groups.transactional_produce(Permit::node(TransactionalId(id)), self.is_v2).unwrap();
-        let appending = produce.try_append(self.batch(index, sequence));
+        self.send_batch(id, self.batch(index, sequence))
+    }
+
+    fn send_batch(&self, id: &str, request: AppendRequest) -> BoxFuture<'static, Result<i64, TransactionError>> {
+        let id = Permit::node(TransactionalId(id));
+        let mut produce = self.rooms.groups.transactional_produce(id, self.connection, self.is_v2).unwrap();
+        let appending = produce.try_append(request);
         Box::pin(async move { appending?.await.map(|appended| appended.base_offset) })
     }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::controller::{self, Image};
+use model::record::BatchFacts;
 use node_core::access::{Permit, Rate, TransactionalId, Write};
 use node_core::base::{Error as BaseError, Leader};
 use node_core::groups::{TransactionError, TransactionalProduce};
@@ -44,6 +45,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let acks = request.acks;
     let image = call.rooms().image();
     let transaction = check_request(&call, &request);
+    let headers = headers_to_follow(&call, &request);
     let timeout = patience(acks, request.timeout_ms);
     let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
@@ -80,7 +82,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
             let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
             return if failed { Err(Error::Refused("a produce with acks=0 failed")) } else { Ok(None) };
         }
-        let mut answered = in_line(&call, answered);
+        let mut answered = in_line(&call, answered, headers);
         let response = respond(&call, &mut answered);
         Ok(Some(messages::encode_response(call.correlation_id, call.version, &response)?.into()))
     }))
@@ -106,10 +108,28 @@ fn append_all(
     topics.into_iter().map(|topic| topic.map(&mut append)).collect()
 }
 
+/// The header of each partition's batch, in request order. Empty unless the producer uses the older protocol of
+/// transactions, in which it may reuse sequence numbers.
+fn headers_to_follow(call: &Call, request: &ProduceRequest) -> Vec<Option<BatchFacts>> {
+    if request.transactional_id.is_none() || transactions::is_v2(call) {
+        return Vec::new();
+    }
+    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    partitions.map(|data| BatchFacts::read(data.records.as_deref()?).ok()).collect()
+}
+
 /// Makes the outcomes agree with the refusals that the connection got before them.
-fn in_line(call: &Call, topics: Vec<Topic<Outcome>>) -> Vec<Topic<Outcome>> {
+fn in_line(call: &Call, topics: Vec<Topic<Outcome>>, headers: Vec<Option<BatchFacts>>) -> Vec<Topic<Outcome>> {
     let mut refusals = call.client.refusals.lock();
-    topics.into_iter().map(|topic| topic.map(|key, outcome| refusals.answer(key, outcome))).collect()
+    let mut headers = headers.into_iter();
+    let mut align = |key: Key, outcome: Outcome| {
+        let outcome = refusals.answer(key, outcome);
+        match headers.next().flatten() {
+            Some(batch) => refusals.acknowledge_in_order(key, &batch, outcome),
+            None => outcome,
+        }
+    };
+    topics.into_iter().map(|topic| topic.map(&mut align)).collect()
 }
 
 /// Runs the validation of a request. For a large request, this thread's other tasks move to another worker, if there is
@@ -137,7 +157,7 @@ fn check_request(call: &Call, request: &ProduceRequest) -> Result<Option<Transac
     }
     let Some(id) = &request.transactional_id else { return Ok(None) };
     let id = call.authorize(Write, TransactionalId(id.as_str()))?;
-    let transaction = call.rooms().groups.transactional_produce(id, transactions::is_v2(call));
+    let transaction = call.rooms().groups.transactional_produce(id, call.client.connection, transactions::is_v2(call));
     transaction.map(Some).map_err(|error| transactions::refusal(call, &error))
 }
 

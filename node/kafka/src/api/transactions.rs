@@ -39,6 +39,8 @@ pub(super) fn code(call: &Call, error: &TransactionError) -> ErrorCode {
         // Every client treats this code as final, where others would make it wait for ever.
         TransactionError::Coordinator(CoordinatorError::Level(_)) => ErrorCode::TransactionalIdAuthorizationFailed,
         TransactionError::Coordinator(denied) => groups::code(denied),
+        // Clients abort and bump their epoch (KIP-360). OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal for librdkafka.
+        TransactionError::ReusedSequence => ErrorCode::UnknownProducerId,
         TransactionError::Unverified | TransactionError::Log(_) => ErrorCode::CoordinatorNotAvailable,
     };
     in_version(call.api, call.version, code)

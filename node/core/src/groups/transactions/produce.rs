@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use super::abandoned::{ProduceConnection, reject_reused_sequence};
 use super::{TransactionError, spot};
 use crate::access::{Permit, TransactionalId, Write};
 use crate::base::{Error, PartitionRef};
-use crate::groups::Groups;
+use crate::groups::{CoordinatorError, Groups};
 use crate::log::{AppendRequest, AppendResult};
 use crate::peer::transactions::{ITEMS_PER_QUESTION, Verification};
 use crate::router::AppendBudget;
@@ -31,6 +32,8 @@ const WAITING_BYTES: usize = 512;
 /// How long a refused batch keeps its place. By then its client has read the refusal, or has given up the request.
 const GAP_TIMEOUT: Duration = Duration::from_secs(60);
 const GAPS_MAX: usize = 10_000;
+/// The table of connections is emptied at this size. Each active producer enters it again with its next batch.
+const CONNECTIONS_MAX: usize = 50_000;
 
 type Appending = BoxFuture<'static, Result<AppendResult, TransactionError>>;
 
@@ -50,6 +53,8 @@ struct Lists {
     /// The batches that wait for a coordinator, oldest first.
     waiting: BTreeMap<(PartitionRef, Writer), Vec<Waiting>>,
     gaps: BTreeMap<(PartitionRef, Writer), Gap>,
+    /// Only for producers of the older protocol.
+    connections: BTreeMap<(PartitionRef, Writer), ProduceConnection>,
 }
 
 /// A batch that its client has to send again. A partition takes any sequence from a producer that it does not know.
@@ -60,6 +65,13 @@ struct Gap {
 }
 
 impl Lists {
+    fn connection(&mut self, key: (PartitionRef, Writer)) -> &mut ProduceConnection {
+        if self.connections.len() >= CONNECTIONS_MAX {
+            self.connections.clear();
+        }
+        self.connections.entry(key).or_default()
+    }
+
     fn note_gap(&mut self, key: (PartitionRef, Writer), sequence: i32) {
         let now = Instant::now();
         if self.gaps.len() >= GAPS_MAX {
@@ -95,6 +107,7 @@ pub struct TransactionalProduce {
     groups: Groups,
     id: String,
     digest: u128,
+    connection: u64,
     is_v2: bool,
     /// Of the first transactional batch.
     producer: Option<ProducerEpoch>,
@@ -104,9 +117,11 @@ pub struct TransactionalProduce {
 
 impl Groups {
     /// The entry for a Produce with a transactional id. With `is_v2` a batch adds its partition to the transaction.
+    /// `connection` is the number of the client's connection, which is higher for a newer one.
     pub fn transactional_produce(
         &self,
         id: Permit<Write, TransactionalId<'_>>,
+        connection: u64,
         is_v2: bool,
     ) -> Result<TransactionalProduce, TransactionError> {
         self.check_id(id.0)?;
@@ -114,6 +129,7 @@ impl Groups {
             groups: self.clone(),
             id: id.0.to_owned(),
             digest: digest(id.0),
+            connection,
             is_v2,
             producer: None,
             unverified: Vec::new(),
@@ -188,6 +204,32 @@ impl TransactionalProduce {
 
         let writer = Writer { producer, digest: self.digest };
         let partition = request.partition;
+        let sequence = facts.base_sequence;
+        // Each transaction of the newer protocol has its own epoch, which fences abandoned batches.
+        if self.is_v2 {
+            return self.append_when_verified(request, writer, sequence);
+        }
+        if !groups.0.unverified.lists.lock().connection((partition, writer)).admit(self.connection, sequence) {
+            return Err(TransactionError::Coordinator(CoordinatorError::Loading));
+        }
+
+        let log = groups.0.log.clone();
+        let batch = request.batches[0].clone();
+        let appending = self.append_when_verified(request, writer, sequence)?;
+        Ok(Box::pin(async move {
+            let outcome = appending.await;
+            reject_reused_sequence(&log, partition, batch, outcome).await
+        }))
+    }
+
+    fn append_when_verified(
+        &mut self,
+        request: AppendRequest,
+        writer: Writer,
+        sequence: i32,
+    ) -> Result<Appending, TransactionError> {
+        let groups = &self.groups;
+        let partition = request.partition;
         let open = groups.open_for(partition, writer);
         let key = (partition, writer);
         let mut lists = groups.0.unverified.lists.lock();
@@ -195,8 +237,7 @@ impl TransactionalProduce {
             drop(lists);
             return groups.append_in_transaction(request, begin);
         }
-        let sequence = facts.base_sequence;
-        if lists.is_behind_gap(key, sequence) && !groups.knows_producer(partition, producer.id) {
+        if lists.is_behind_gap(key, sequence) && !groups.knows_producer(partition, writer.producer.id) {
             return Err(TransactionError::Unverified);
         }
 

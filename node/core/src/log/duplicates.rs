@@ -1,0 +1,103 @@
+//! Checks whether a transactional batch that apply has found to be a duplicate is really a retry.
+//! Apply compares only sequence numbers, and some producers reuse those of a batch that they have abandoned.
+//! Invariant: the check reads only replicated state and the log, so every leader comes to the same result.
+use bytes::Bytes;
+use model::machine::AppendError;
+use model::record::LiveBatch;
+use wire::kafka::batch::{Batch, BatchError, Record};
+
+use super::Log;
+use super::read::bounds;
+use super::types::Step;
+use crate::base::message::BATCH_BYTES_MAX;
+use crate::base::{Error, PartitionRef};
+use crate::router::LocalPartition;
+
+impl Log {
+    /// Whether the producer's open transaction holds the records of `batch` at `offset`.
+    ///
+    /// # Errors
+    /// The producer has been fenced, this node does not lead the partition, or the log cannot be read.
+    pub(crate) async fn is_in_open_transaction(
+        &self,
+        partition: PartitionRef,
+        mut batch: Bytes,
+        offset: i64,
+    ) -> Result<bool, Error> {
+        let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;
+        let local = self.led(partition, None)?;
+        if !local.raft().knows_end() {
+            return Err(Error::Busy);
+        }
+
+        let id = batch.header().producer_id;
+        let producer = local.raft().partition(|machine| machine.producers().get(id).cloned()).flatten();
+        let Some(producer) = producer else { return Ok(false) };
+        let epoch = batch.header().producer_epoch;
+        if epoch < producer.epoch {
+            return Err(Error::Rejected(AppendError::InvalidProducerEpoch { epoch, current: producer.epoch }));
+        }
+        if producer.transaction_first_offset.is_none_or(|first_offset| offset < first_offset) {
+            return Ok(false);
+        }
+
+        let stored = self.stored_batch(&local, offset).await?;
+        Ok(stored.is_some_and(|stored| have_same_records(&stored, &batch)))
+    }
+
+    /// The batch that begins at `offset`, unless it has been deleted.
+    async fn stored_batch(&self, local: &LocalPartition, offset: i64) -> Result<Option<Batch>, Error> {
+        let applied = bounds(local)?.applied;
+        let mut found = None;
+        let visit = |mut batch: LiveBatch| {
+            if batch.base_offset == offset {
+                found = Batch::take(&mut batch.bytes).ok();
+            }
+            if batch.base_offset < offset { Step::Next } else { Step::Stop }
+        };
+        let scanned = self.scan(local, offset, applied, 0, visit).await;
+        match scanned {
+            Ok(_) | Err(Error::OffsetOutOfRange { .. }) => Ok(found),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Compares keys, values and headers. The timestamps of a retry may differ: kafkajs sets them again for each attempt,
+/// and so does the leader of a topic with `LogAppendTime`.
+fn have_same_records(one: &Batch, other: &Batch) -> bool {
+    if one.body() == other.body() {
+        return true;
+    }
+
+    let content = |record: Result<Record, BatchError>| record.map(|record| (record.key, record.value, record.headers));
+    match (one.records(BATCH_BYTES_MAX), other.records(BATCH_BYTES_MAX)) {
+        (Ok(one), Ok(other)) => one.map(content).eq(other.map(content)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::compression::Compression;
+    use wire::kafka::batch::BatchBuilder;
+
+    use super::*;
+
+    fn batch(timestamp_ms: i64, key: &str, value: &str, header: &str) -> Batch {
+        let mut builder = BatchBuilder::new(Compression::Gzip);
+        builder.push(1, None, None);
+        let headers = [(header.as_bytes(), None)];
+        builder.push_with_headers(timestamp_ms, Some(key.as_bytes()), Some(value.as_bytes()), &headers);
+        Batch::take(&mut builder.build().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_retry_may_differ_only_in_its_timestamps() {
+        let original = batch(1, "k", "v", "h");
+        assert!(have_same_records(&original, &batch(900, "k", "v", "h")));
+        for other in [batch(1, "x", "v", "h"), batch(1, "k", "x", "h"), batch(1, "k", "v", "x")] {
+            assert!(!have_same_records(&original, &other));
+        }
+    }
+}
