@@ -34,6 +34,8 @@ pub enum Ending {
     Abort,
     /// The producer gives up its batches and aborts, while they are still on their way.
     HeldBatches,
+    /// The producer abandons its last batch and aborts. Like librdkafka, it then reuses that batch's sequence numbers.
+    ReusedSequence,
     /// A second instance takes the id, and the first goes on and commits.
     Fenced,
     /// The producer vanishes, and its successor has a new id. Only the timeout ends the transaction.
@@ -92,7 +94,8 @@ impl Producer {
         match self.rng.random_range(0..100) {
             0..35 => self.favourite,
             35..75 => Ending::Commit,
-            75..88 => Ending::Abort,
+            75..80 => Ending::Abort,
+            80..88 => Ending::ReusedSequence,
             88..92 => Ending::HeldBatches,
             92..95 => Ending::Fenced,
             95..98 => Ending::Abandoned,
@@ -102,7 +105,11 @@ impl Producer {
 
     async fn play(&mut self, batches: &[Vec<RecordId>], offset: Option<i64>, ending: Ending) -> Result<bool, Refusal> {
         let number = batches[0][0].transaction;
-        let early = if ending == Ending::Fenced { self.rng.random_range(1..=batches.len()) } else { batches.len() };
+        let early = match ending {
+            Ending::Fenced => self.rng.random_range(1..=batches.len()),
+            Ending::ReusedSequence => batches.len() - 1,
+            _ => batches.len(),
+        };
         for batch in &batches[..early] {
             self.session.write(batch).await?;
             if let Some(mut held) = self.held_end.take()
@@ -126,6 +133,11 @@ impl Producer {
                 self.hold_end(Outcome::Abort).await;
                 self.session.end(Outcome::Abort).await?;
                 self.count("transaction aborted");
+            }
+            Ending::ReusedSequence => {
+                let is_late = self.rng.random_bool(0.5);
+                Box::pin(self.session.abandon_batch(&batches[early], is_late)).await?;
+                self.session.end(Outcome::Abort).await?;
             }
             Ending::Fenced => self.be_fenced(number, batches.get(early)).await,
             Ending::Abandoned => {

@@ -121,6 +121,10 @@ pub struct Session {
     sequences: BTreeMap<&'static str, i32>,
     /// The topics of the open transaction.
     added: BTreeSet<&'static str>,
+    /// The topics in which the instance has abandoned a batch and reuses its sequence numbers, in this epoch.
+    rewound: BTreeSet<&'static str>,
+    /// Abandoned batches, each of which arrives just before the next batch for its topic.
+    late_batches: BTreeMap<&'static str, Held<ProduceRequest>>,
 }
 
 impl Session {
@@ -135,6 +139,8 @@ impl Session {
             producer: NO_PRODUCER,
             sequences: BTreeMap::new(),
             added: BTreeSet::new(),
+            rewound: BTreeSet::new(),
+            late_batches: BTreeMap::new(),
         }
     }
 
@@ -158,11 +164,13 @@ impl Session {
     fn go_on_as(&mut self, id: i64, epoch: i16) {
         self.producer = ProducerEpoch { id, epoch };
         self.sequences.clear();
+        self.rewound.clear();
         self.added.clear();
     }
 
     pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Refusal> {
         let topic = self.add_partition(batch).await?;
+        Box::pin(self.deliver_late_batch(topic)).await;
         let contents = self.contents(batch);
         let base_offset = self.send(topic, &contents).await?;
         for (id, offset) in batch.iter().zip(base_offset..) {
@@ -187,6 +195,30 @@ impl Session {
         let version = self.protocol.produce_version();
         let node = self.find(Target::Leader(topic)).await.ok();
         Ok(node.map(|node| Held { client: new_client(), node, version, request }))
+    }
+
+    /// Sends a batch, ignores the response and takes back the sequence numbers. The transaction must then be aborted.
+    pub async fn abandon_batch(&mut self, batch: &[RecordId], is_late: bool) -> Result<(), Refusal> {
+        let topic = self.add_partition(batch).await?;
+        let sequences = self.sequences.clone();
+        let held = self.hold_batch(batch).await?;
+        self.sequences = sequences;
+
+        let Some(mut held) = held else { return Ok(()) };
+        self.rewound.insert(topic);
+        if is_late {
+            self.late_batches.insert(topic, held);
+        } else {
+            let _ignored = Box::pin(held.arrive()).await;
+        }
+        Ok(())
+    }
+
+    async fn deliver_late_batch(&mut self, topic: &'static str) {
+        let Some(mut held) = self.late_batches.remove(topic) else { return };
+        if Box::pin(held.arrive()).await.is_ok_and(|response| produce::outcome(&response).0 == 0) {
+            self.history.borrow_mut().count("abandoned batch joined a later transaction");
+        }
     }
 
     /// Returns the topic of the batch.
@@ -303,6 +335,7 @@ impl Session {
         code: impl Fn(&T::Response) -> i16,
     ) -> Result<T::Response, Refusal> {
         use ErrorCode::{InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
+        let is_rewound = matches!(target, Target::Leader(topic) if self.rewound.contains(topic));
         let mut is_of_retry = false;
         loop {
             let response = Box::pin(self.call(target, version, request)).await.ok();
@@ -310,8 +343,12 @@ impl Session {
                 (Some(ErrorCode::None), Some(response)) => return Ok(response),
                 (Some(InvalidProducerEpoch | InvalidProducerIdMapping | InvalidTxnState | ProducerFenced), _)
                 | (Some(ErrorCode::TransactionAbortable), _) => return Err(Refusal { is_of_retry }),
-                // An instance has one batch in flight, and gets a new epoch once it has given up a batch.
-                (Some(ErrorCode::OutOfOrderSequenceNumber), _) => {
+                (Some(ErrorCode::UnknownProducerId), _) if is_rewound => {
+                    self.history.borrow_mut().count("reused sequence rejected");
+                    return Err(Refusal { is_of_retry });
+                }
+                // An instance has one batch in flight and skips no sequence number, so a retry must be acknowledged.
+                (Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId), _) => {
                     let words = format!("S12 ProducedOnce: a batch of {} is out of order", self.id.as_str());
                     self.history.borrow_mut().violate(now(), words);
                     return Err(Refusal { is_of_retry });
