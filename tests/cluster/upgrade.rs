@@ -1,75 +1,116 @@
-//! A cluster of the previous release is upgraded node by node under real clients, rolled back, and upgraded in another
-//! order. Then the upgrade is finalized, and the old binary is refused. One cluster is closed and serves all four
-//! protocols. The other is open and stands a storage level lower; it is closed afterwards, as docs/security.md says.
+//! A cluster of the previous release is upgraded node by node under real clients, downgraded, and upgraded in another
+//! order. While both builds run, leadership is transferred between them and nodes of each are killed. Then the upgrade
+//! is finalized, and the old binary is refused.
+//!
+//! There is one test for each storage level of the previous release. From level 4 on, the cluster requires TLS, logins
+//! and permissions, and serves all four protocols. Lower levels have no users, so those clusters are secured after the
+//! upgrade, as docs/security.md describes.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use harness::program::Program;
 use harness::{Server, Servers, binary, http, redis, repository};
+use serde_json::Value;
 
 use crate::{alone, within};
 
 /// The highest storage level of this build, which the previous release cannot read.
-const LEVEL: &str = "5";
-/// The highest storage level of the previous release.
-const PREVIOUS_LEVEL: &str = "4";
-/// Release 0.1.0, with a backup of it and that backup's storage level.
-const EARLIER_COMMIT: &str = "dcd32d890372f93495352a582677eff72a732591";
-const EARLIER_BACKUP: &str = "tests/baseline/dcd32d8/backup.tar.xz";
-const EARLIER_LEVEL: &str = "3";
+const LEVEL: &str = "6";
+/// Releases 0.1.0 and 0.2.0, whose sample configs must stay valid.
+const EARLIER_COMMITS: [&str; 2] =
+    ["dcd32d890372f93495352a582677eff72a732591", "95145a06a917e1d9a41345a7f712e3009fba071c"];
+const LEVEL_1_BACKUP: &str = "tests/baseline/backup-format-1.tar.xz";
+const LEVEL_3_BACKUP: &str = "tests/baseline/dcd32d8/backup.tar.xz";
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(20);
 const SECRET: &str = "cluster.secret=sixteen bytes or more";
+/// Automatic balancing would undo the test's leadership transfers.
+const NO_BALANCING: &str = "raft.leader_balance_check=0s";
 const FINALIZE: [&str; 3] = ["cluster", "features", "finalize"];
+const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "redis:strings"];
 
 #[test]
 #[ignore = "test-all: needs clone"]
-fn a_closed_cluster_serves_four_protocols_throughout_an_upgrade() {
+fn a_secured_cluster_is_upgraded_from_level_5() {
     let _room = alone();
     let old = previous_release();
-    let mut servers = Servers::new(3, &[SECRET, "secure=true"]).with_redis().with_nats();
+    let mut servers = Servers::new(3, &[SECRET, NO_BALANCING, "secure=true"]).with_redis().with_nats();
     start_on(&mut servers, &old);
 
-    let node = &servers.nodes[0];
-    let password = as_owner(node, &["user", "add", "app"]).expect("a user");
-    for rule in [
-        "acl allow app all --topic upgrade- --prefix",
-        "acl allow app read --group *",
-        "user grant app --configure ^upgrade- --write ^amq --read ^(upgrade-|amq)",
-    ] {
-        as_owner(node, &rule.split(' ').collect::<Vec<_>>()).expect("a rule");
-    }
-    let mut command = clients_command(&servers);
-    command.env("FLOTILLA_REDIS", servers.addresses(Server::redis));
-    command.env("FLOTILLA_NATS", servers.addresses(Server::nats));
-    let mut clients = begin(command.args(["app", password.trim()]).arg(save_ca(&servers)));
+    let report = upgrade_secured_cluster(&mut servers, &old, "5");
+    assert!(["transactions=", "shares=", "strings="].iter().all(|feature| report.contains(feature)), "{report}");
+}
 
-    let assert_closed = |servers: &Servers| assert_closed(servers, password.trim());
-    upgrade_twice(&mut servers, &old, PREVIOUS_LEVEL, &mut clients, assert_closed);
-    within(PATIENCE, || has_level(as_owner(&servers.nodes[0], &FINALIZE)?, LEVEL));
-    old_binary_is_refused(&mut servers, &old, &mut clients);
-    assert_closed(&servers);
-    let report = clients.finish();
-    assert!(["kafka=", "amqp=", "redis=", "nats="].iter().all(|protocol| report.contains(protocol)), "{report}");
+#[test]
+#[ignore = "test-long: needs clone"]
+fn a_secured_cluster_is_upgraded_from_level_4() {
+    let _room = alone();
+    let old = previous_release();
+    let mut servers = Servers::new(3, &[SECRET, NO_BALANCING]).with_redis().with_nats();
+    start_from_backup(&mut servers, &old, LEVEL_3_BACKUP, "4");
+    let securing =
+        ["user add root --role admin", "tls init", "tls require --force", "login require --force", "acl mode closed"];
+    run_as_owner(&servers.nodes[0], &securing);
+
+    upgrade_secured_cluster(&mut servers, &old, "4");
 }
 
 #[test]
 #[ignore = "test-all: needs clone"]
-fn an_open_cluster_at_a_lower_level_is_upgraded_and_then_closed() {
+fn an_open_cluster_is_upgraded_from_level_3_and_then_secured() {
+    old_sample_configs_are_valid();
+    upgrade_open_cluster(LEVEL_3_BACKUP, "3");
+}
+
+#[test]
+#[ignore = "test-long: needs clone"]
+fn an_open_cluster_is_upgraded_from_level_2_and_then_secured() {
+    upgrade_open_cluster(LEVEL_1_BACKUP, "2");
+}
+
+#[test]
+#[ignore = "test-long: needs clone"]
+fn an_open_cluster_is_upgraded_from_level_1_and_then_secured() {
+    upgrade_open_cluster(LEVEL_1_BACKUP, "1");
+}
+
+/// Returns the clients' report.
+fn upgrade_secured_cluster(servers: &mut Servers, old: &Path, level: &str) -> String {
+    let password = as_owner(&servers.nodes[0], &["user", "add", "app"]).expect("a user");
+    let rules = [
+        "acl allow app all --topic upgrade- --prefix",
+        "acl allow app write --transactional-id upgrade- --prefix",
+        "acl allow app read,alter-configs --group *",
+        "user grant app --configure ^upgrade- --write ^amq --read ^(upgrade-|amq)",
+    ];
+    run_as_owner(&servers.nodes[0], &rules);
+    let mut command = clients_command(servers);
+    command.env("FLOTILLA_LEVEL", level);
+    command.env("FLOTILLA_REDIS", servers.addresses(Server::redis));
+    command.env("FLOTILLA_NATS", servers.addresses(Server::nats));
+    let mut clients = begin(command.args(["app", password.trim()]).arg(save_ca(servers)));
+
+    upgrade_twice(servers, old, level, &mut clients, |servers| assert_closed(servers, password.trim()));
+    within(PATIENCE, || has_level(as_owner(&servers.nodes[0], &FINALIZE)?, LEVEL));
+    old_binary_is_refused(servers, old, &mut clients);
+    assert_closed(servers, password.trim());
+
+    let report = clients.finish();
+    assert!(["kafka=", "amqp=", "redis=", "nats="].iter().all(|protocol| report.contains(protocol)), "{report}");
+    report
+}
+
+fn upgrade_open_cluster(backup: &str, level: &str) {
     let _room = alone();
     let old = previous_release();
-    old_sample_configs_are_valid();
-    let mut servers = Servers::new(3, &[SECRET]);
-    let backup = tempfile::tempdir().expect("a temporary folder");
-    let archive = repository().join(EARLIER_BACKUP);
-    run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(backup.path())).expect("the backup is unpacked");
-    run(Command::new(&old).arg("restore").arg(backup.path()).arg(servers.home.path())).expect("the backup is restored");
-    start_on(&mut servers, &old);
+    let mut servers = Servers::new(3, &[SECRET, NO_BALANCING]);
+    start_from_backup(&mut servers, &old, backup, level);
     let mut clients = begin(&mut clients_command(&servers));
 
-    upgrade_twice(&mut servers, &old, EARLIER_LEVEL, &mut clients, |servers| old_scripts_work(servers, &old, "mixed"));
+    upgrade_twice(&mut servers, &old, level, &mut clients, |servers| old_scripts_work(servers, &old, "mixed"));
     let admin = servers.nodes[0].admin().to_string();
     within(PATIENCE, || has_level(run(Command::new(binary()).args(FINALIZE).args(["--admin", &admin]))?, LEVEL));
     old_scripts_work(&servers, &old, "finalized");
@@ -89,6 +130,10 @@ fn upgrade_twice(
     let new = binary();
     for (order, release) in [([1, 2, 3], new.as_path()), ([3, 2, 1], old), ([3, 1, 2], new.as_path())] {
         for id in order {
+            // The old release must also recover a data directory that this build did not close.
+            if release == old && id == 2 {
+                servers.node(id).kill();
+            }
             exchange(servers, id, release);
             assert_eq!(clients.ask("go on"), "served", "after the exchange of node {id}");
 
@@ -101,11 +146,65 @@ fn upgrade_twice(
                 assert!(refusal.contains(&format!("storage.version cannot be {LEVEL} yet")), "{refusal}");
             }
             await_level(servers.node(id), level);
+
+            // Node 3 runs the old release, first in the majority and then alone.
+            if order == [1, 2, 3] && id != 3 {
+                transfer_and_kill(servers, 3, id, clients);
+                transfer_and_kill(servers, id, 3, clients);
+            }
             if (order, id) == ([3, 1, 2], 1) {
                 check_mixed(servers);
             }
         }
     }
+}
+
+/// Transfers the leadership of the clients' Raft groups from one build to the other, and kills the new leader.
+fn transfer_and_kill(servers: &mut Servers, from: u32, to: u32, clients: &mut Program) {
+    let source = servers.node(from).binary.clone();
+    assert_ne!(source, servers.node(to).binary);
+    let before = take_leadership(servers.node(from));
+    let after = take_leadership(servers.node(to));
+
+    // A failed transfer ends in an ordinary election. The target wins about half of those, and otherwise needs another
+    // term. A few transfers may fail under load, when the target lacks the last entries.
+    let direct = before.iter().filter(|(group, term)| after[*group] == **term + 1).count();
+    assert!(
+        direct * 4 > before.len() * 3,
+        "transfers from node {from} to {to} failed: terms {before:?}, then {after:?}"
+    );
+    assert_eq!(clients.ask("go on"), "served", "after the transfers from node {from} to node {to}");
+
+    servers.node(to).kill();
+    assert_eq!(clients.ask("go on"), "served", "after node {to} was killed");
+    servers.start(to);
+    servers.ready_within(READY_WITHIN);
+}
+
+/// Makes `node` the leader of the controller, the internal topics and the clients' logs. Returns each group's term.
+fn take_leadership(node: &Server) -> BTreeMap<String, u64> {
+    let id = node.id.to_string();
+    within(READY_WITHIN, || {
+        let groups: Vec<Value> = serde_json::from_str(&as_owner(node, &["raft", "ls", "-o", "json"])?).expect("JSON");
+        let mut terms = BTreeMap::new();
+        let mut attempts = Vec::new();
+        for group in &groups {
+            let name = group["name"].as_str().expect("a name");
+            let transfer = match name.rsplit_once('-') {
+                None => vec!["raft", "transfer", "--to", id.as_str()],
+                Some((topic, partition)) if INTERNAL_TOPICS.contains(&topic) || topic.contains("upgrade-") => {
+                    vec!["leader", "transfer", topic, partition, "--to", id.as_str()]
+                }
+                Some(_) => continue,
+            };
+            if group["role"] == "leader" {
+                terms.insert(name.to_owned(), group["term"].as_u64().expect("a term"));
+            } else {
+                attempts.push((name, as_owner(node, &transfer)));
+            }
+        }
+        if attempts.is_empty() { Ok(terms) } else { Err(format!("node {id} does not lead {attempts:?}")) }
+    })
 }
 
 fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Program) {
@@ -137,7 +236,8 @@ fn assert_closed(servers: &Servers, password: &str) {
 
 fn old_sample_configs_are_valid() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    for commit in [old_binary(&["--fetch", EARLIER_COMMIT]), old_binary(&["--fetch"])] {
+    let earlier = EARLIER_COMMITS.map(|commit| old_binary(&["--fetch", commit]));
+    for commit in earlier.into_iter().chain([old_binary(&["--fetch"])]) {
         for name in ["node1.toml", "node4.toml", "single.toml"] {
             let mut git = Command::new("git");
             let text = run(git.current_dir(repository()).arg("show").arg(format!("{commit}:deploy/config/{name}")));
@@ -207,6 +307,13 @@ fn as_owner(node: &Server, words: &[&str]) -> Result<String, String> {
     run(Command::new(&node.binary).args(words).arg("--token-file").arg(node.data.join("admin.token")))
 }
 
+/// Runs command lines that must succeed.
+fn run_as_owner(node: &Server, lines: &[&str]) {
+    for line in lines {
+        as_owner(node, &line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|why| panic!("{line}: {why}"));
+    }
+}
+
 /// Returns the standard output of a command that succeeds, and all output of one that fails.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().expect("the command runs");
@@ -242,6 +349,19 @@ fn start_on(servers: &mut Servers, release: &Path) {
     servers.nodes.iter_mut().for_each(|node| node.binary = release.to_path_buf());
     servers.start_all();
     servers.ready_within(READY_WITHIN);
+}
+
+/// A new cluster starts at its highest storage level, so a cluster at a lower `level` starts from an older backup.
+fn start_from_backup(servers: &mut Servers, release: &Path, backup: &str, level: &str) {
+    let unpacked = tempfile::tempdir().expect("a temporary directory");
+    let archive = repository().join(backup);
+    run(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(unpacked.path())).expect("the backup is unpacked");
+    run(Command::new(release).arg("restore").arg(unpacked.path()).arg(servers.home.path())).expect("a restore");
+    start_on(servers, release);
+
+    let setting = format!("storage.version={level}");
+    within(PATIENCE, || as_owner(&servers.nodes[0], &["cluster", "features", "set", &setting]));
+    servers.nodes.iter().for_each(|node| await_level(node, level));
 }
 
 fn restart_on(servers: &mut Servers, id: u32, release: &Path) {

@@ -1,5 +1,6 @@
 """Clients beside a rolling upgrade: `upgrade.py [USER PASSWORD CA_FILE]`, with FLOTILLA_BOOTSTRAP and FLOTILLA_AMQP.
-FLOTILLA_REDIS and FLOTILLA_NATS add those protocols, which keep the login of the arguments.
+FLOTILLA_REDIS and FLOTILLA_NATS add those protocols, which keep the login of the arguments. FLOTILLA_LEVEL is the
+cluster's storage level; from 5 on, it adds transactions, a share group and Redis strings.
 
 Each protocol has a writer and a consumer. confluent-kafka and nats.py find their way by themselves; pika and redis-py connect
 anew as their users write it. All go on until standard input ends. Then everything that was acknowledged must have been read.
@@ -23,8 +24,8 @@ from urllib.parse import urlparse
 import nats
 import pika
 import redis
-from confluent_kafka import Consumer, KafkaException, Producer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 BOOTSTRAP = os.environ["FLOTILLA_BOOTSTRAP"]
 NODES = [urlparse(address) for address in os.environ["FLOTILLA_AMQP"].split(",")]
@@ -79,12 +80,13 @@ def kafka_settings(login: Login | None) -> dict[str, str | int]:
 class Kafka:
     """What was acknowledged of a topic, and what its group has read."""
 
-    def __init__(self) -> None:
+    def __init__(self, topic: str = NAME, partitions: int = 6) -> None:
         self.acknowledged: set[int] = set()
         self.read: set[int] = set()
+        self.topic = topic
         admin = AdminClient(kafka_settings(logins.wanted))
-        new = NewTopic(NAME, num_partitions=6, replication_factor=3)
-        admin.create_topics([new], operation_timeout=15)[NAME].result(20)
+        new = NewTopic(topic, num_partitions=partitions, replication_factor=3)
+        admin.create_topics([new], operation_timeout=15)[topic].result(20)
 
     def publish(self) -> None:
         def told(number: int):
@@ -98,7 +100,7 @@ class Kafka:
             producer = Producer(kafka_settings(logins.take()) | {"enable.idempotence": True})
             while not ended.is_set() and not logins.is_outdated():
                 number = next(numbers)
-                producer.produce(NAME, value=str(number).encode(), on_delivery=told(number))
+                producer.produce(self.topic, value=str(number).encode(), on_delivery=told(number))
                 producer.poll(PERIOD_S)
             if producer.flush(PATIENCE_S):
                 errors.append("kafka: records without an answer")
@@ -106,7 +108,7 @@ class Kafka:
     def consume(self, done: threading.Event) -> None:
         while not done.is_set():
             consumer = Consumer(kafka_settings(logins.take()) | {"group.id": NAME, "auto.offset.reset": "earliest"})
-            consumer.subscribe([NAME])
+            consumer.subscribe([self.topic])
             while not done.is_set() and not logins.is_outdated():
                 for message in consumer.consume(100, timeout=0.1):
                     if message.error():
@@ -114,6 +116,68 @@ class Kafka:
                     else:
                         self.read.add(int(message.value()))
             consumer.close()
+
+
+class Transactions(Kafka):
+    """Each transaction writes its number to every partition. A number counts as read once all partitions have shown it."""
+
+    PARTITIONS = 2
+    ABORTED = b"aborted"
+
+    def __init__(self) -> None:
+        super().__init__(f"{NAME}-transactions", self.PARTITIONS)
+
+    def publish(self) -> None:
+        producer = Producer(kafka_settings(logins.take()) | {"transactional.id": self.topic})
+        producer.init_transactions(PATIENCE_S)
+        while not ended.wait(PERIOD_S):
+            number = len(self.acknowledged)
+            if number % 4 == 0:
+                self.begin(producer, self.ABORTED)
+                producer.abort_transaction(PATIENCE_S)
+            self.begin(producer, b"%d" % number)
+            producer.commit_transaction(PATIENCE_S)
+            self.acknowledged.add(number)
+
+    def begin(self, producer: Producer, value: bytes) -> None:
+        producer.begin_transaction()
+        for partition in range(self.PARTITIONS):
+            producer.produce(self.topic, value, partition=partition)
+        # An abort would discard unsent records inside the client.
+        assert producer.flush(PATIENCE_S) == 0, "transactions: records without a response"
+
+    def consume(self, done: threading.Event) -> None:
+        consumer = Consumer(kafka_settings(logins.take()) | {"group.id": self.topic, "isolation.level": "read_committed"})
+        consumer.assign([TopicPartition(self.topic, partition, OFFSET_BEGINNING) for partition in range(self.PARTITIONS)])
+        counts = [0] * self.PARTITIONS
+        while not done.is_set():
+            for message in consumer.consume(100, timeout=0.1):
+                if message.error():
+                    raise KafkaException(message.error())
+                number = counts[message.partition()]
+                assert message.value() == b"%d" % number, f"transactions: read {message.value()} instead of {number}"
+                counts[message.partition()] += 1
+                if min(counts) > number:
+                    self.read.add(number)
+        consumer.close()
+
+
+class ShareGroup(Kafka):
+    """A topic that a share group consumes."""
+
+    def __init__(self) -> None:
+        super().__init__(f"{NAME}-shares", partitions=1)
+        earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
+        group = ConfigResource(ConfigResource.Type.GROUP, self.topic, incremental_configs=[earliest])
+        admin = AdminClient(kafka_settings(logins.wanted))
+        admin.incremental_alter_configs([group])[group].result(20)
+
+    def consume(self, done: threading.Event) -> None:
+        consumer = ShareConsumer(kafka_settings(logins.take()) | {"group.id": self.topic})
+        consumer.subscribe([self.topic])
+        while not done.wait(STREAM_PERIOD_S):
+            self.read.update(int(record.value()) for record in consumer.poll(0.1))
+        consumer.close()
 
 
 class Amqp:
@@ -216,6 +280,30 @@ class Redis:
                     self.call(lambda node: node.xack(self.key, "workers", *entries))
 
 
+class Strings:
+    """Redis strings with a TTL that outlasts the test. Each must be readable as soon as its SET is acknowledged."""
+
+    def __init__(self, client: Redis) -> None:
+        self.acknowledged: set[int] = set()
+        self.read: set[int] = set()
+        self.client = client
+
+    def publish(self) -> None:
+        while not ended.wait(STREAM_PERIOD_S):
+            number = len(self.acknowledged)
+            self.client.call(lambda node: node.set(f"{NAME}:{number}", number, ex=24 * 3600))
+            self.acknowledged.add(number)
+
+    def consume(self, done: threading.Event) -> None:
+        while not done.wait(STREAM_PERIOD_S):
+            for number in range(len(self.read), len(self.acknowledged)):
+                # The older key was written under earlier leaders.
+                for key in (number, number // 2):
+                    value = self.client.call(lambda node: node.get(f"{NAME}:{key}"))
+                    assert value == b"%d" % key, f"strings: key {key} has the value {value}"
+                self.read.add(number)
+
+
 class Nats:
     """What JetStream has acknowledged of a stream, and what its durable consumer has read."""
 
@@ -272,7 +360,7 @@ class Nats:
         self.run(work)
 
 
-Client = Kafka | Amqp | Redis | Nats
+Client = Kafka | Amqp | Redis | Strings | Nats
 
 
 def guarded(work, *arguments) -> threading.Thread:
@@ -310,6 +398,8 @@ def main() -> int:
     for name, protocol in (("redis", Redis), ("nats", Nats)):
         if addresses := os.environ.get(f"FLOTILLA_{name.upper()}"):
             clients[name] = protocol(addresses.split(","), Login(*sys.argv[1:]))
+    if int(os.environ.get("FLOTILLA_LEVEL", "1")) >= 5:
+        clients |= {"transactions": Transactions(), "shares": ShareGroup(), "strings": Strings(clients["redis"])}
     done = threading.Event()
     writers = [guarded(client.publish) for client in clients.values()]
     readers = [guarded(client.consume, done) for client in clients.values()]
