@@ -1,11 +1,11 @@
-//! A late EndTxn of confluent-kafka, through a proxy in front of one node.
+//! A late EndTxn and an abandoned batch of confluent-kafka, through a proxy in front of one node.
 
 use harness::{Cluster, Options, repository};
 
 use crate::{runner, turn};
 
 #[test]
-fn a_late_end_of_a_transaction_does_not_end_the_next() {
+fn a_late_end_or_an_abandoned_batch_does_not_corrupt_the_next_transaction() {
     let _turn = turn();
     let cluster = Cluster::start(Options { nodes: 1, ..Options::default() });
     let mut program = runner(&cluster, &["--python"]);

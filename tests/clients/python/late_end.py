@@ -1,19 +1,22 @@
 """An EndTxn that arrives after its retry must not end the producer's next transaction (Jepsen's finding in Kafka).
+Nor may a batch that the producer has abandoned replace a batch of its next transaction.
 
-confluent-kafka reaches a cluster of one node through a proxy, which holds an EndTxn back and hangs up on the client.
+confluent-kafka reaches a cluster of one node through a proxy, which holds a request back and hangs up on the client.
 """
 
 import socket
 import struct
 import threading
+import time
 from contextlib import suppress
 from queue import Queue
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaError, KafkaException, Producer
 
 from confluent_client import COMMON, Client
 from plan import BOOTSTRAP, Report, create, expect, topic_name
 
+PRODUCE = struct.pack(">h", 0)
 END_TXN = struct.pack(">h", 26)
 TIMEOUT_S = 30
 
@@ -36,7 +39,8 @@ class Proxy:
         self.host, port = BOOTSTRAP.split(":")
         self.listener = socket.create_server((self.host, 0))
         self.node_port, self.port = int(port), self.listener.getsockname()[1]
-        self.holds_next_end = False
+        self.api_to_hold = None
+        self.releases_before_produce = False
         self.held = Queue()
         start(self.accept)
 
@@ -49,11 +53,14 @@ class Proxy:
         unsent = Queue()
         start(self.respond, node, client, unsent)
         for request in frames(client):
-            if self.holds_next_end and request[4:6] == END_TXN:
-                self.holds_next_end = False
+            if request[4:6] == self.api_to_hold:
+                self.api_to_hold = None
                 self.held.put((node, request, unsent))
                 client.shutdown(socket.SHUT_RDWR)
                 return
+            if self.releases_before_produce and request[4:6] == PRODUCE:
+                self.releases_before_produce = False
+                self.release()
             node.sendall(request)
 
     def respond(self, node, client, unsent):
@@ -65,18 +72,24 @@ class Proxy:
                 unsent.put(response)
 
     def release(self):
-        """Delivers the held EndTxn on the connection that it came from, and waits until the node has answered."""
+        """Delivers the held request on the connection that it came from, and waits until the node has answered."""
         node, request, unsent = self.held.get_nowait()
         node.sendall(request)
         expect("the response's correlation id", unsent.get(timeout=TIMEOUT_S)[4:8], request[8:12])
 
 
-def late_end(client, proxy, late, opposite, wanted):
-    """The end of the first transaction arrives again amid the second, which the producer ends the opposite way."""
+def new_producer(client, proxy, config):
     topic = topic_name(client.name, "late")
     create(client, topic, 1, {})
-    producer = Producer(COMMON | {"bootstrap.servers": f"{proxy.host}:{proxy.port}", "transactional.id": topic})
+    own = {"bootstrap.servers": f"{proxy.host}:{proxy.port}", "transactional.id": topic}
+    producer = Producer(COMMON | own | config)
     producer.init_transactions(TIMEOUT_S)
+    return topic, producer
+
+
+def late_end(client, proxy, late, opposite, wanted):
+    """The end of the first transaction arrives again amid the second, which the producer ends the opposite way."""
+    topic, producer = new_producer(client, proxy, {})
 
     def write(value):
         producer.produce(topic, value)
@@ -84,7 +97,7 @@ def late_end(client, proxy, late, opposite, wanted):
 
     producer.begin_transaction()
     write(b"first")
-    proxy.holds_next_end = True
+    proxy.api_to_hold = END_TXN
     late(producer, TIMEOUT_S)
 
     producer.begin_transaction()
@@ -100,12 +113,50 @@ def late_end(client, proxy, late, opposite, wanted):
     return len(wanted)
 
 
+def abandoned_batch(client, proxy, values, is_late):
+    """The producer aborts while a batch waits for its retry, and reuses that batch's sequence number for `values`."""
+    config = {"retry.backoff.ms": 3000, "retry.backoff.max.ms": 3000, "linger.ms": 200}
+    topic, producer = new_producer(client, proxy, config)
+    producer.list_topics(topic, TIMEOUT_S)
+
+    def transact():
+        producer.begin_transaction()
+        for value in values:
+            producer.produce(topic, value)
+        producer.commit_transaction(TIMEOUT_S)
+
+    producer.begin_transaction()
+    proxy.api_to_hold = PRODUCE
+    producer.produce(topic, b"abandoned")
+    proxy.held.put(proxy.held.get(timeout=TIMEOUT_S))
+    time.sleep(0.5)  # The producer must notice the closed connection before it aborts.
+    if not is_late:
+        proxy.release()
+    producer.abort_transaction(TIMEOUT_S)
+    proxy.releases_before_produce = is_late
+
+    failure = None
+    try:
+        transact()
+    except KafkaException as exception:
+        failure = (exception.args[0].code(), exception.args[0].txn_requires_abort())
+    expect("the error, and whether it requires an abort", failure, (KafkaError.UNKNOWN_PRODUCER_ID, True))
+
+    producer.abort_transaction(TIMEOUT_S)
+    transact()
+    expect("committed records", [value for _, value in client.read_committed(topic, len(values))], values)
+    return len(values)
+
+
 def main():
     client, proxy = Client(), Proxy()
     commit, abort = Producer.commit_transaction, Producer.abort_transaction
     report = Report(client.name, client.version)
     report.check("late-commit", lambda: late_end(client, proxy, commit, abort, [b"first", b"last"]))
     report.check("late-abort", lambda: late_end(client, proxy, abort, commit, [b"before", b"after", b"last"]))
+    report.check("reused-sequence", lambda: abandoned_batch(client, proxy, [b"debit"], is_late=False))
+    report.check("larger-batch", lambda: abandoned_batch(client, proxy, [b"debit", b"credit"], is_late=False))
+    report.check("late-batch", lambda: abandoned_batch(client, proxy, [b"debit"], is_late=True))
     report.finish()
 
 
