@@ -250,6 +250,8 @@ class Redis:
         self.read: set[int] = set()
         self.key = f"{NAME}-redis"
         options = {"username": login.user, "password": login.password, "ssl_ca_certs": login.ca, "socket_timeout": PATIENCE_S}
+        # A starting node holds clients for up to 5 s, which is also the default timeout of the TLS handshake.
+        options["socket_connect_timeout"] = PATIENCE_S
         self.nodes = itertools.cycle([redis.Redis.from_url(f"rediss://{node}", protocol=2, **options) for node in addresses])
         self.call(lambda node: node.xgroup_create(self.key, "workers", "0", mkstream=True))
 
@@ -368,7 +370,7 @@ def guarded(work, *arguments) -> threading.Thread:
         try:
             work(*arguments)
         except Exception as error:
-            errors.append(repr(error))
+            errors.append(f"{work.__qualname__}: {type(error).__name__}: {error}")
 
     thread = threading.Thread(target=run, daemon=True)
     thread.start()
