@@ -60,7 +60,9 @@ fn store(set: &Set, servers: Servers) {
     println!("left out, since it differs from run to run:\n{}", dropped.join("\n"));
 
     let text = serde_json::to_string_pretty(&json!({ "day": day, "holds": holds })).expect("JSON");
-    std::fs::write(set.page(), text + "\n").expect("the page is written");
+    let uncompressed = set.page().with_extension("");
+    std::fs::write(&uncompressed, text + "\n").expect("the page is written");
+    backups::run(Command::new("xz").arg("-9e").arg(uncompressed));
 }
 
 /// Removes the leader epoch from records whose timestamp was dropped because it differed between the openings.

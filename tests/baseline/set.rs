@@ -52,15 +52,16 @@ impl Set {
         stored().join(format!("{}.tar.xz", self.name))
     }
 
-    /// The JSON file that records what clients could read.
+    /// The compressed JSON file that records what clients could read.
     pub fn page(&self) -> PathBuf {
-        stored().join(format!("{}.json", self.name))
+        stored().join(format!("{}.json.xz", self.name))
     }
 
     /// The content of the page: `day` (seconds since 1970) and `holds` (what clients could read).
     pub fn told(&self) -> Value {
-        let text = std::fs::read(self.page()).expect("each archive has its page");
-        with_floors(with_lags(serde_json::from_slice(&text).expect("JSON")))
+        let json = Command::new("xz").arg("-dc").arg(self.page()).output().expect("xz runs");
+        succeeded("xz", &json);
+        with_floors(with_lags(serde_json::from_slice(&json.stdout).expect("JSON")))
     }
 
     pub fn day(&self) -> i64 {
