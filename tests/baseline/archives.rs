@@ -1,17 +1,18 @@
 //! A sealed archive that an earlier build wrote is verified, fetched and restored whole.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::sync::PoisonError;
 
-use harness::{Servers, binary, feed, repository};
+use harness::{Servers, binary, feed};
 
 use crate::ONE_AT_A_TIME;
 use crate::backups::{command, restore, run, unpack};
 use crate::set::{NODES, Open, SETTINGS, Set, succeeded};
 
 /// Each stored archive, and the release whose killed nodes it copies.
-const STORED: [(&str, &str); 1] = [("archive-format-1.tar.xz", "95145a06")];
+const STORED: [(&str, &str); 2] = [("archive-format-1.tar.xz", "95145a06"), ("428b092b/archive.tar.xz", "428b092b")];
 const KEY: &str = "this key seals the stored archives, and is no secret";
 /// A point follows each of these records of the topic `joined`, so that its log lies in several packs.
 const RECORDS: [&str; 3] = ["first\n", "second\n", "third\n"];
@@ -26,31 +27,27 @@ fn stored_archives_are_restored_whole() {
             run(Command::new(binary()).args(line.split(' ')).current_dir(desk.path()));
         }
 
-        // The cluster was finalized, since the archive needs that.
-        let mut told = Set::new(release, "killed").told();
-        told["holds"]["cluster"].as_object_mut().expect("an object").remove("features");
+        let set = Set::new(release, "killed");
+        let mut told = set.told();
+        if set.level() < 5 {
+            // The cluster was finalized first, because the archive needs storage level 5.
+            told["holds"]["cluster"].as_object_mut().expect("an object").remove("features");
+        }
         let open = restore(&desk.path().join("fetched"), told);
         assert_eq!(topic(&open, "consume joined --exit", ""), RECORDS.concat());
     }
 }
 
-#[test]
-#[ignore = "not a test: tests/baseline/make-archive runs it"]
-fn write_an_archive() {
-    let (archive, release) = STORED[STORED.len() - 1];
-    let archive = repository().join("tests/baseline").join(archive);
-    assert!(!archive.exists(), "what is stored is never changed");
-
+/// Writes an encrypted archive of a cluster that runs on a copy of `set`, and packs it into the file `archive`.
+pub fn write(set: &Set, archive: &Path) {
     let desk = tempfile::tempdir().expect("a folder");
     fs::write(desk.path().join("key"), KEY).expect("a file");
     let place = format!("archive.to={}/vault", desk.path().display());
     let key_file = format!("archive.key_file={}/key", desk.path().display());
     let servers = Servers::new(NODES, &[SETTINGS, &[place.as_str(), key_file.as_str()]].concat());
-    let set = Set::new(release, "killed");
     let open = Open::unpack(servers, &set.archive(), set.day());
     open.await_same(&set.told()["holds"]);
 
-    command(&open, "cluster features finalize", desk.path());
     topic(&open, "create joined --partitions 1", "");
     command(&open, "archive on --every 1h", desk.path());
     for record in RECORDS {

@@ -13,10 +13,11 @@ use crate::told::lacks;
 use crate::{ONE_AT_A_TIME, READY_WITHIN};
 
 /// Each stored backup, and the release whose killed nodes it copies.
-const STORED: [(&str, &str); 3] = [
+const STORED: [(&str, &str); 4] = [
     ("backup-format-1.tar.xz", "8b48b01"),
     ("dcd32d8/backup.tar.xz", "dcd32d8"),
     ("95145a06/backup.tar.xz", "95145a06"),
+    ("428b092b/backup.tar.xz", "428b092b"),
 ];
 
 #[test]
@@ -102,8 +103,20 @@ pub fn restore(backup: &Path, mut told: Value) -> Open {
     cluster.retain(|name, _| !["id", "nodes", "operations", "reassignments"].contains(&name.as_str()));
     // An unfinished move is restored at its target.
     told["holds"]["topics"]["parked"]["partitions"][0]["replicas"] = serde_json::json!([3]);
+
+    // A restore aborts open transactions. level5.py checks the result in the topics, queues and groups that they use.
+    let has_transactions = told["holds"].get("transactions").is_some();
+    if has_transactions {
+        for section in ["transactions", "read_committed", "stable_offsets", "topics", "queues"] {
+            told["holds"][section].as_object_mut().expect("an object").retain(|name, _| !name.contains("ongoing-"));
+        }
+    }
+
     let open = Open::start(servers, told["day"].as_i64().expect("a day"));
     open.await_same(&told["holds"]);
+    if has_transactions {
+        open.run("level5.py", &["restored"]);
+    }
     open
 }
 

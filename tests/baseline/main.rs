@@ -13,12 +13,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use harness::{Server, Servers, redis};
-use set::{NODES, Open, SETTINGS, Set};
+use set::{NODES, Open, SECRET, SETTINGS, Set};
 use told::{common, lacks};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Time for dead letters in flight to arrive and for leaders to be elected, after which the data must match.
 const SAME_WITHIN: Duration = Duration::from_secs(60);
+/// Twice the TTL that client/ttls.py gives to keys, streams and messages.
+const AFTER_TTLS_SECONDS: i64 = 2 * 24 * 3600;
 
 /// Three nodes keep two cores busy.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -38,6 +40,13 @@ fn folders_of_a_cluster_that_was_never_finalized_open_whole() {
     open_all("unfinalized", Server::terminate);
 }
 
+#[test]
+fn stored_ttls_expire() {
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let set = Set::new("428b092b", "killed");
+    Open::copy_on(&set.archive(), set.day() + AFTER_TTLS_SECONDS).run("level5.py", &["expired"]);
+}
+
 /// Opens the folders of every release with this `ending`, then stops each node with `end` and restarts it.
 fn open_all(ending: &str, end: fn(&mut Server)) {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,7 +57,7 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
         let mut settings = SETTINGS.to_vec();
         if set.level() >= 4 {
             // go_on.py closes a cluster that has rules, which needs a secret.
-            settings.push("cluster.secret=sixteen bytes or more");
+            settings.push(SECRET);
         }
         let mut open = Open::unpack(Servers::new(NODES, &settings), &set.archive(), set.day());
         open.await_same(&set.told()["holds"]);

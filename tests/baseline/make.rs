@@ -7,9 +7,9 @@ use std::time::Duration;
 use harness::{PORTS, Server, Servers};
 use serde_json::{Value, json};
 
-use crate::set::{NODES, Open, Set, prepare, run, succeeded, today};
+use crate::set::{NODES, Open, SECRET, Set, prepare, run, succeeded, today};
 use crate::told::common;
-use crate::{READY_WITHIN, backups};
+use crate::{READY_WITHIN, archives, backups};
 
 /// Outside the ports of other tests, because the nodes of a copy first dial each other at these stored addresses.
 const FIRST_PORT: u16 = 31_100;
@@ -44,6 +44,8 @@ fn write_the_folders_of_a_release() {
     let mut tar = Command::new("tar");
     let packed = tar.arg("-cJf").arg(folder.join("backup.tar.xz")).arg("-C").arg(backup.path()).arg(".").output();
     succeeded("tar", &packed.expect("tar runs"));
+
+    archives::write(&killed, &folder.join("archive.tar.xz"));
 }
 
 /// Archives the folders of stopped nodes, and records what clients can read from them.
@@ -81,7 +83,13 @@ fn forget_epochs(holds: &mut Value) {
 
 /// Fills three nodes and stops them with `end`.
 fn fill(end: fn(&mut Server)) -> Servers {
-    let mut servers = prepare(Servers::at(FIRST_PORT, NODES + 1, NODES, &SETTINGS), 0);
+    // fill.py enables the archive, which needs a destination. Only the archive's schedule becomes part of the fixture.
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let destination = format!("archive.to={}/vault", scratch.path().display());
+    let mut settings: Vec<&str> = SETTINGS.to_vec();
+    settings.extend([SECRET, destination.as_str()]);
+
+    let mut servers = prepare(Servers::at(FIRST_PORT, NODES + 1, NODES, &settings), 0);
     (1..=3).for_each(|id| servers.start(id));
     let fourth = servers.nodes.pop().expect("the node that comes later");
     servers.ready_within(READY_WITHIN);

@@ -14,6 +14,8 @@ use crate::{READY_WITHIN, SAME_WITHIN};
 /// Nodes of every set.
 pub const NODES: u16 = 3;
 pub const SETTINGS: &[&str] = &["storage.memtable_bytes=1MiB"];
+/// The setting that a cluster needs before it can enforce authorization.
+pub const SECRET: &str = "cluster.secret=sixteen bytes or more";
 /// The `admin.token` of every node.
 pub const TOKEN: &str = "the-token-of-the-nodes-of-a-test";
 /// The most differences that a failure shows.

@@ -2,6 +2,7 @@
 HTTP, and AMQP by pika. What is answered with an error that passes by itself is asked again, for a bounded time."""
 
 import base64
+import functools
 import importlib
 import json
 import os
@@ -32,8 +33,9 @@ SHIFT_SECONDS = int(os.environ["CLOCK_SHIFT"])
 
 PATIENCE_SECONDS = 30.0
 # UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS,
-# COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, OFFSET_NOT_AVAILABLE
-PASSING = {3, 5, 6, 7, 14, 15, 16, 74, 75, 78}
+# COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, CONCURRENT_TRANSACTIONS, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
+# OFFSET_NOT_AVAILABLE
+PASSING = {3, 5, 6, 7, 14, 15, 16, 51, 74, 75, 78}
 # Kafka's kinds of resources that have configs.
 TOPIC, BROKER, CLIENT_METRICS, GROUP = 2, 4, 16, 32
 HEADERS = {"content-type": "application/json", "authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
@@ -110,6 +112,12 @@ class Connection:
         self.send(request)
         return self.receive()
 
+    def ask_encoded(self, key: int, version: int, body: bytes) -> bytes:
+        """Sends a request of a flexible version that kafka-python lacks. Returns what follows the throttle time."""
+        request = struct.pack(">hhih", key, version, 0, 8) + b"baseline\x00" + body
+        self.socket.sendall(struct.pack(">i", len(request)) + request)
+        return self.frame()[9:]
+
 
 _connections: dict[str, Connection] = {}
 
@@ -151,15 +159,27 @@ class Metadata:
         return self.nodes[parts[partition]]
 
 
+# Decoding the metadata of all topics takes longer than most requests do.
+cached_metadata = functools.cache(Metadata)
+
+
 def on_leader(topic: str, partition: int, request: Callable[[], Any], check: Callable[[Any], Any]) -> Any:
     """Asks the leader of a partition until `check` takes the answer."""
-    return eventually(lambda: check(ask(Metadata().leader(topic, partition), request())))
+
+    def once() -> Any:
+        try:
+            return check(ask(cached_metadata().leader(topic, partition), request()))
+        except (Passing, OSError):
+            cached_metadata.cache_clear()
+            raise
+
+    return eventually(once)
 
 
-def coordinator(group: str) -> str:
-    """The address of a group's coordinator."""
-    found = ask_any(lambda: FindCoordinatorRequest(version=2, key=group, key_type=0))
-    good(found.error_code, group)
+def coordinator(key: str, key_type: int = 0) -> str:
+    """The address of the coordinator of a group, or with `key_type` 1 of a transactional id."""
+    found = ask_any(lambda: FindCoordinatorRequest(version=2, key=key, key_type=key_type))
+    good(found.error_code, key)
     return f"{found.host}:{found.port}"
 
 
@@ -167,11 +187,12 @@ def batch(
     records: list[tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]],
     codec: int = 0,
     producer: tuple[int, int, int] = (-1, -1, -1),
+    is_transactional: bool = False,
 ) -> bytes:
     """A record batch of (timestamp, key, value, headers); `producer` is id, epoch and first sequence."""
     builder = MemoryRecordsBuilder(2, codec, 1 << 24)
     if producer[0] >= 0:
-        builder.set_producer_state(*producer, False)
+        builder.set_producer_state(*producer, is_transactional)
     for timestamp, key, value, headers in records:
         assert builder.append(timestamp, key, value, headers), "the batch is full"
     builder.close()

@@ -1,13 +1,19 @@
 """Fills the cluster that the environment names, one step a call: fill.py STEP. The maker of the folders starts and stops nodes between the steps."""
 
+import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import jetstream
 import level4
+import level5
+import redis_streams
+import share_groups
+import transactions
 from cluster import Metadata, amqp, eventually, holds, http, storage_version
 from fill_groups import LONGEST_MS, Member, groups, in_shard
 from fill_level3 import IN_LOG, IN_SNAPSHOT, level3
-from fill_queues import await_standing, publish, queue, queues, standing, stream, take
+from fill_queues import await_standing, publish, queue, queues, standing, take
 from fill_topics import add_partitions, alter, append, batch, create, delete, move, moved, new_producer, replace_configs, some, topics
 from read import reassignments
 
@@ -49,6 +55,8 @@ def for_ever() -> None:
         log_retention_ms="-1",
         offsets_retention_minutes=str(2**31 - 1),
         offsets_retention_check_interval_ms="1000",
+        transaction_max_timeout_ms=str(LONGEST_MS),
+        transactional_id_expiration_ms=str(LONGEST_MS),
     )
     set_settings(2, message_max_bytes="2000000")
 
@@ -59,14 +67,16 @@ def begin() -> None:
     commands()
     topics()
     queues()
-    groups()
     create("failed", 1)
     level3(IN_SNAPSHOT)
     level4.fill(IN_SNAPSHOT)
+    level5.fill(IN_SNAPSHOT)
+    groups()
     with ThreadPoolExecutor(16) as threads:
         list(threads.map(lambda _: eventually(set_features), range(COMMANDS)))
     level3(IN_LOG)
     level4.fill(IN_LOG)
+    level5.fill(IN_LOG)
 
 
 def finished(operation: int | None) -> None:
@@ -118,10 +128,11 @@ def pause() -> None:
     for number in range(4):
         publish(channel, "", "near", f"letter {number}")
     connection.close()
+    transactions.write_to_node_3()
 
 
 def last() -> None:
-    """Node 3 is gone: letters to it are under way, and a member joins."""
+    """Node 3 is gone: dead letters and a commit marker wait for it, a member joins, and share groups hold records."""
     eventually(lambda: Metadata().leader("near", 0))
     connection = eventually(amqp)
     channel = connection.channel()
@@ -132,6 +143,9 @@ def last() -> None:
     connection.close()
     append("plain", 0, batch(some(5, 0, 0, "without node 3")))
     Member(in_shard("latest", 3)).join().sync()
+    transactions.commit_without_node_3()
+    for name in (IN_SNAPSHOT, IN_LOG):
+        share_groups.hold(name)
 
 
 def unfinalized() -> None:
@@ -141,7 +155,9 @@ def unfinalized() -> None:
     with eventually(amqp) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
-        stream(channel, "added-stream")
+        publish(channel, "", queue(channel, "added-stream", queue_type="stream"), "before the upgrade is final")
+    redis_streams.fill_unfinalized()
+    asyncio.run(jetstream.fill("added"))
     version = storage_version()
     assert version["level"] < version["max"], version
 

@@ -16,6 +16,7 @@ from kafka.protocol.consumer.metadata import ConsumerProtocolAssignment, Consume
 from kafka.protocol.admin import DeleteGroupsRequest
 
 from cluster import Connection, ask, coordinator, eventually, good, holds, http
+from fill_level3 import IN_SNAPSHOT
 from fill_topics import add_partitions, create, delete
 
 SHARDS = 8
@@ -36,6 +37,11 @@ def in_shard(name: str, shard: int) -> str:
         if (value & 0x7FFFFFFF) % SHARDS == shard:
             return found
         number += 1
+
+
+def coordinated(prefix: str, name: str) -> str:
+    """A group id or transactional id. That of IN_SNAPSHOT belongs to shard 0, which takes a snapshot in `groups`."""
+    return in_shard(f"{prefix}-{name}", 0 if name == IN_SNAPSHOT else 1)
 
 
 class Member:
@@ -138,17 +144,13 @@ class Modern:
             spots = b"\x01"
             if owned:
                 numbers = b"".join(struct.pack(">i", number) for number in owned)
-                spots = b"\x02" + topic_id() + bytes([len(owned) + 1]) + numbers + b"\x00"
+                spots = b"\x02" + topic_id(TOPIC) + bytes([len(owned) + 1]) + numbers + b"\x00"
             body = short(self.group) + short(self.id) + struct.pack(">i", self.epoch) + short(None) + short(None)
             body += struct.pack(">i", LONGEST_MS) + b"\x02" + short(TOPIC) + short(None) + short("uniform") + spots + b"\x00"
-            connection = Connection(coordinator(self.group))
-            head = struct.pack(">hhih", HEARTBEAT, 1, 0, 8) + b"baseline" + b"\x00"
-            connection.socket.sendall(struct.pack(">i", len(head + body)) + head + body)
-            answer = connection.frame()
-            # Behind the correlation id and its tags: throttle time, error, and texts.
-            (error,) = struct.unpack_from(">h", answer, 9)
-            good(error, f"heartbeat of {self.group}: {answer[11:]!r}")
-            at = 11
+            answer = Connection(coordinator(self.group)).ask_encoded(HEARTBEAT, 1, body)
+            (error,) = struct.unpack_from(">h", answer)
+            good(error, f"heartbeat of {self.group}: {answer[2:]!r}")
+            at = 2
             for _ in ("error message", "member id"):
                 at += max(answer[at], 1)
             (self.epoch,) = struct.unpack_from(">i", answer, at)
@@ -157,9 +159,8 @@ class Modern:
         return self
 
 
-def topic_id() -> bytes:
-    """The id of the topic that all groups read."""
-    told = next(row["id"] for row in http("GET", "/v1/topics") if row["name"] == TOPIC)
+def topic_id(topic: str) -> bytes:
+    told = next(row["id"] for row in http("GET", "/v1/topics") if row["name"] == topic)
     return urlsafe_b64decode(told + "==")
 
 

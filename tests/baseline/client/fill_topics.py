@@ -72,7 +72,9 @@ def replace_configs(name: str, **configs: str) -> None:
     good(ask_any(lambda: request).responses[0].error_code, f"configs of {name}")
 
 
-def append(topic: str, partition: int, encoded: bytes, refused: int = 0) -> int:
+def append(
+    topic: str, partition: int, encoded: bytes, refused: int = 0, transactional_id: str | None = None, version: int = 7
+) -> int:
     """Appends a batch; gives its first offset. `refused` is the error that is wanted instead."""
 
     def check(answer: Any) -> int:
@@ -84,8 +86,9 @@ def append(topic: str, partition: int, encoded: bytes, refused: int = 0) -> int:
         return found.base_offset
 
     def request() -> ProduceRequest:
+        data = [(topic, [(partition, encoded)])]
         return ProduceRequest(
-            version=7, transactional_id=None, acks=-1, timeout_ms=10_000, topic_data=[(topic, [(partition, encoded)])]
+            version=version, transactional_id=transactional_id, acks=-1, timeout_ms=10_000, topic_data=data
         )
 
     return on_leader(topic, partition, request, check)

@@ -8,6 +8,7 @@ from kafka.protocol.consumer import HeartbeatRequest
 
 import jetstream
 import level4
+import level5
 from cluster import Metadata, amqp, ask, batch, coordinator, eventually, good, holds, http, storage_version
 from fill import finished
 from fill_groups import commit, in_shard
@@ -131,8 +132,16 @@ def finish() -> None:
     http("POST", "/v1/nodes/2/undrain", {})
 
 
+def use_features(stored_level: int, name: str) -> None:
+    """Continues to use the objects called `name` that only the higher storage levels have."""
+    if stored_level >= 4:
+        level4.go_on(name)
+    if stored_level >= 5:
+        level5.go_on(name)
+
+
 if __name__ == "__main__":
-    has_level4 = storage_version()["level"] >= 4
+    stored_level = storage_version()["level"]
     finish()
     queues = {row["topic"] for row in http("GET", "/v1/queues")}
     for name, topic in eventually(Metadata).topics.items():
@@ -145,11 +154,9 @@ if __name__ == "__main__":
     create("new-topic", 1)
     write("new-topic", 0)
     declare_on()
-    if has_level4:
-        level4.go_on(IN_SNAPSHOT)
+    use_features(stored_level, IN_SNAPSHOT)
     overfull = asyncio.run(jetstream.overfill()) if storage_version()["level"] == 4 else None
     finalize()
-    if has_level4:
-        level4.go_on(IN_LOG)
+    use_features(stored_level, IN_LOG)
     if overfull:
         asyncio.run(jetstream.check_overfull(overfull))

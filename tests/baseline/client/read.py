@@ -15,8 +15,10 @@ from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetFetc
 from kafka.record.memory_records import MemoryRecords
 
 import level4
+import level5
 from cluster import BOOTSTRAP, BROKER, CLIENT_METRICS, GROUP, TOPIC, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader, storage_version
 from fill_level3 import IN_LOG, IN_SNAPSHOT
+from transactions import UNMARKED
 
 # A longer value is told by its hash.
 TEXT_BYTES_MAX = 120
@@ -151,6 +153,9 @@ def topics() -> dict[str, Any]:
     """All topics but the internal ones, those of queues included."""
     found = {}
     for name, topic in sorted(eventually(Metadata).topics.items()):
+        if name == UNMARKED:
+            # Its marker has the time and the coordinator epoch of this run. transactions.py reads its record.
+            continue
         parts = sorted((part.partition_index, sorted(part.replica_nodes)) for part in topic.partitions)
         found[name] = {"configs": configs(name), "partitions": [partition(name, *part) for part in parts]}
     return found
@@ -295,7 +300,12 @@ def cluster() -> dict[str, Any]:
 
 def everything() -> dict[str, Any]:
     found = {"cluster": cluster(), "topics": topics(), "groups": groups(), **topology()}
-    return found | level4.read() if storage_version()["level"] >= 4 else found
+    level = storage_version()["level"]
+    if level >= 4:
+        found |= level4.read()
+    if level >= 5:
+        found |= level5.read()
+    return found
 
 
 if __name__ == "__main__":

@@ -54,6 +54,15 @@ def fill(name: str) -> None:
     client.delete("redis:gone")
 
 
+def fill_unfinalized() -> None:
+    """A stream with an acknowledged, a pending and an unread entry."""
+    client, key = connect(), "redis-added"
+    client.xgroup_create(key, "workers", "0", mkstream=True)
+    for number in range(3):
+        client.xadd(key, {"task": number})
+    client.xack(key, "workers", take(client, key, "workers", "ann", 2)[0])
+
+
 def read() -> dict[str, Any]:
     """Each stream with its entries, groups, consumers and pending entries."""
 

@@ -10,7 +10,7 @@ use crate::suite;
 use crate::support::{MOMENT, Pool, drain, numbers, soon, text};
 
 /// Each release that has a folder of the library in tests/baseline, with the folder's format.
-const RELEASES: [(&str, u32); 1] = [("95145a06", 4)];
+const RELEASES: [(&str, u32); 2] = [("95145a06", 4), ("428b092b", 5)];
 const DECADE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[tokio::test(flavor = "multi_thread")]
