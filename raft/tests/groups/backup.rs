@@ -104,6 +104,7 @@ async fn unapplied_entries_that_a_new_leader_has_replaced_are_not_copied() {
 async fn replicas_apply_all_large_writes_that_were_committed_during_a_pause() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;
+    cluster.group(leader).wake().await.unwrap();
     let first_index = cluster.converge().await + 1;
     let pauses = [Cut::take(&cluster.group(leader)).await, Cut::take(&cluster.group(leader % 3 + 1)).await];
     let writes = cluster.group(leader).propose((10..40).map(|n| payload(&n.to_string().repeat(256 << 10))).collect());

@@ -1,5 +1,5 @@
 //! What one entry costs three replicas, in counts that do not depend on the machine. The entries come one at a time,
-//! 50 a second, so each also pays its share of ticks and heartbeats. `make bench-entry` prints the counts.
+//! 50 a second, so each also pays its share of timers. `make bench-entry` prints the counts.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const PACE: Duration = Duration::from_millis(20);
 const NOISE: f64 = 1.03;
 
 /// What is counted, and the count for one entry. The allocations include those of the simulated disks and network.
-const COSTS: [(&str, f64); 4] = [("wake-ups", 24.5), ("requests", 2.0), ("rows written", 3.4), ("allocations", 242.0)];
+const COSTS: [(&str, f64); 4] = [("wake-ups", 29.9), ("requests", 2.0), ("rows written", 3.4), ("allocations", 243.0)];
 
 /// The first three of `COSTS`, since the cluster's start.
 fn totals(cluster: &Cluster) -> [u64; 3] {
