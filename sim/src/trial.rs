@@ -1,8 +1,9 @@
 //! One run in a process of its own: process-global state would leak from run to run. Used by every command that runs
 //! many. A trial that hangs is ended after `DEADLINE`; its outcome is then a failure like any other.
 
+use std::io;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -79,17 +80,39 @@ impl Trial {
                 command.arg(option).arg(path);
             }
         }
-        let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let timeout = self.timeout.unwrap_or(DEADLINE);
-        match tokio::time::timeout(timeout, running).await {
-            Ok(Ok(output)) => match serde_json::from_slice(&output.stdout) {
+        match output_within(command, timeout).await {
+            Ok(Some(output)) => match serde_json::from_slice(&output.stdout) {
                 Ok(report) => Outcome::Ended(report),
                 Err(_) => Outcome::Broken(format!("{}: {}", output.status, first_panic(&output.stderr))),
             },
-            Ok(Err(error)) => Outcome::Broken(format!("cannot be run: {error}")),
-            Err(_) => Outcome::Broken(format!("no verdict within {} s", timeout.as_secs())),
+            Err(error) => Outcome::Broken(format!("cannot be run: {error}")),
+            Ok(None) => Outcome::Broken(format!("no verdict within {} s", timeout.as_secs())),
         }
     }
+}
+
+/// Runs a command, and returns `None` if it takes longer than `timeout`. The time for which the process waits for a
+/// core does not count, because `make test-rest` runs the simulation at the lowest priority.
+async fn output_within(mut command: Command, timeout: Duration) -> io::Result<Option<Output>> {
+    let started = tokio::time::Instant::now();
+    let child = command.spawn()?;
+    let pid = child.id();
+    let mut output = std::pin::pin!(child.wait_with_output());
+
+    while started.elapsed() < timeout + pid.and_then(scheduling_delay).unwrap_or_default() {
+        if let Ok(output) = tokio::time::timeout(Duration::from_secs(1), &mut output).await {
+            return output.map(Some);
+        }
+    }
+    Ok(None)
+}
+
+/// How long the main thread of a process has waited for a core in total.
+fn scheduling_delay(pid: u32) -> Option<Duration> {
+    let statistics = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
+    statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 impl Outcome {
