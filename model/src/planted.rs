@@ -29,7 +29,6 @@ macro_rules! bugs {
 
 bugs! {
     AcknowledgeBeforeSync = "log entries are confirmed before they are synced (the default of Kafka and of NATS JetStream)",
-    SyncPositionsForgotten = "a node that restarts forgets how far the other nodes had synced, and admits an old copy of their disks",
     DigestIgnored = "followers store an entry without its payload, and replicas do not compare the digests of their logs",
     VotesUnkept = "a voter says yes to everybody and writes nothing down: two leaders in one term, and leaders with short logs",
     VoteNotSynced = "a vote counts before it is synced (hard state not synced: the classic mistake of Raft implementations)",

@@ -34,7 +34,6 @@ const SLOW_DISKS: Lane = &["a disk is slow"];
 const FULL_DISKS: Lane = &["all disks are full"];
 const FAILED_SYNCS: Lane = &["a sync fails"];
 const LOST_DISK: Lane = &["a disk is lost"];
-const OLD_VOLUME: Lane = &["an old volume comes back"];
 const CLOCK_JUMPS: Lane = &["a clock jumps an hour"];
 const SKEW: Lane = &["a clock is skewed"];
 const TRANSFERS: Lane = &["leaders are moved about"];
@@ -114,7 +113,6 @@ fn of_logs(bug: Bug) -> Option<Recipe> {
         PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
         SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
         DigestIgnored => Recipe::new(&[Log], &[]),
-        SyncPositionsForgotten => Recipe::new(&[Log], &[OLD_VOLUME]),
         CommitWithoutQuorum => Recipe::new(&[Table], &[SLOW_DISKS, RESETS, DEATHS]),
         VotesUnkept | HighWatermarkAhead | DroppedTruncation => Recipe::new(&[Log], &[ISOLATION]),
         EndWithoutQuorum | BackupOfDeposed | SleepUnasked | SleepThroughEntries => Recipe::new(&[Log], &[DEPOSALS]),

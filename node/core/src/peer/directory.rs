@@ -317,11 +317,9 @@ impl Directory {
 
     /// Loads what other nodes reported before this node started.
     pub fn recall(&self, disks: Disks, runs: Runs) {
-        if !planted::is(Bug::SyncPositionsForgotten) {
-            let mut known = self.known.write();
-            known.recalled = disks;
-            known.runs = runs;
-        }
+        let mut known = self.known.write();
+        known.recalled = disks;
+        known.runs = runs;
     }
 
     /// The last run of each other node that has told its starts.
