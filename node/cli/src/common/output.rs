@@ -1,5 +1,5 @@
 //! Tables for people, JSON for programs, and notes on standard error.
-//! Invariant: all but [`write`] escape what a terminal would obey, so a command passes names on as they are.
+//! Invariant: all but [`write()`] escape what a terminal would obey, so a command passes names on as they are.
 
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};

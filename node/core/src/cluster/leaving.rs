@@ -29,7 +29,7 @@ impl ClusterAdmin {
     /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
     ///
     /// # Errors
-    /// As [`Self::plan_drain`], or the controller fails.
+    /// As `plan_drain`, or the controller fails.
     pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let planned = self.plan_drain(node, force).await?;
