@@ -9,6 +9,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::task::unconstrained;
 
 use super::RaftGroups;
+use crate::settings::ELECTION_MAX;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
@@ -84,11 +85,19 @@ impl RaftGroups {
         }
     }
 
-    /// Whether the leader is only slow (ADR 003). Among nodes that stand still, a successor would be no faster.
+    /// Whether to reject a pre-vote although the lease may have expired. The leader's node must be alive, and either:
+    /// - Nodes keep stalling, so a successor would be no faster (ADR 003).
+    /// - This replica has just woken, and had no time to renew the lease. The election timeout of a waking follower is
+    ///   overdue, so its pre-vote can overtake the first round of heartbeats (ADR 006).
     fn shields_leader(&self, group: &Group, candidate: NodeId) -> bool {
         let view = self.view();
+        let has_just_woken = group.sleep_state().woken().is_some_and(|woken| woken.elapsed() < ELECTION_MAX);
+        if !view.is_patient && !has_just_woken {
+            return false;
+        }
+
         let status = group.status_now();
-        let Some(leader) = status.leader.filter(|leader| view.is_patient && *leader != candidate) else { return false };
+        let Some(leader) = status.leader.filter(|leader| *leader != candidate) else { return false };
         status.is_leader || (view.boot(leader, true).is_some() && view.leads(leader, group.id()) == Some(status.term))
     }
 }

@@ -120,6 +120,24 @@ async fn a_follower_that_restarts_does_not_depose_a_sleeping_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn followers_that_wake_before_the_first_heartbeat_do_not_depose_the_leader() {
+    let (cluster, leader) = sleeping().await;
+    let term = cluster.group(leader).status_now().term;
+    cluster.check_idle(5 * SECOND).await;
+
+    cluster.net.lock().unwrap().delayed_sender = Some(model::NodeId(leader));
+    for group in [1, 2, 3].map(|node| cluster.group(node)) {
+        tokio::spawn(async move { group.wake().await });
+    }
+    cluster.check_idle(SECOND / 5).await;
+    cluster.net.lock().unwrap().delayed_sender = None;
+    cluster.check_idle(2 * SECOND).await;
+
+    assert_eq!([1, 2, 3].map(|node| cluster.group(node).status_now().term), [term; 3]);
+    wake_and_write(&cluster, leader, "two").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn leadership_moves_out_of_sleep() {
     let (cluster, leader) = sleeping().await;
     let target = 1 + leader % 3;

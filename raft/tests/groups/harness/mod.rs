@@ -53,6 +53,8 @@ pub struct Wires {
     cut: BTreeSet<(NodeId, NodeId)>,
     /// The answers from the first node to the second wait, as in the socket of a paused process.
     pub held: BTreeSet<(NodeId, NodeId)>,
+    /// The requests of this node wait, while its answers arrive as usual.
+    pub delayed_sender: Option<NodeId>,
     lanes: BTreeMap<(NodeId, NodeId, bool), mpsc::UnboundedSender<Parcel>>,
     pub bytes: u64,
     pub requests: u64,
@@ -120,6 +122,9 @@ impl Transport for Link {
 async fn carry(net: Net, from: NodeId, to: NodeId, mut parcels: mpsc::UnboundedReceiver<Parcel>) {
     while let Some(parcel) = parcels.recv().await {
         tokio::time::sleep_until(parcel.at).await;
+        while net.lock().unwrap().delayed_sender == Some(from) {
+            tokio::time::sleep(DELAY).await;
+        }
         let Some(groups) = open(&net, from, to) else { continue };
         let answering = groups.handle(from, parcel.group, parcel.frame);
         let net = net.clone();
