@@ -102,12 +102,13 @@ def lacking(redis_commands: list[str]) -> Iterator[str]:
 
 
 def page() -> Iterator[str]:
+    headings = ["Request", *(name[0].upper() + name[1:] for name in KINDS.values()), "If sealed"]
     for title, section in SECTIONS.items():
         rows = []
         for verb, cells in section.rows.items():
             sealed = "" if cells["sealed"] == cells["jetstream_stream"] else cells["sealed"]
             rows.append([reference.code(verb.split("; ")), *(cells[kind] for kind in KINDS), sealed])
-        yield f"### {title}\n" + reference.table(["verb", *KINDS.values(), "if sealed"], rows)
+        yield f"### {title}\n\n" + reference.table(headings, rows)
 
 
 if __name__ == "__main__":
