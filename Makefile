@@ -132,7 +132,7 @@ bench-rules: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
-# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/performance.md.
+# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/benchmarks.md.
 # Takes hours. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
 bench-peers: build
 	@deploy/bootstrap peers

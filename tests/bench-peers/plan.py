@@ -26,8 +26,8 @@ class Table:
     loads: dict[str, Load]
     # The name of a system that does not run a load, by the name of the load.
     left_out: dict[str, str] = field(default_factory=dict)
-    # What each load did in a run of some seconds, for the note under the table.
-    extent: Callable[[int], str] = "ran for {} s".format
+    # The length of each load for a value of --seconds, as shown under the table.
+    extent: Callable[[int], str] = "{} s".format
     # Another version of Kafka than that of the tests.
     kafka_version: str = ""
     # Whether the reports have rates and costs, which the table then compares.
@@ -65,20 +65,23 @@ DRAIN = "consume --clients 32 --in-flight 3"
 END_TO_END = "e2e --clients 32 --rate 1000 --consumers 10"
 PACED = Paced(BATCHES)
 KAFKA_LOADS = {
-    "16 KiB batches, 6 partitions, 32 clients x 3": PACED.full,
+    "16 KiB batches, 6 partitions, 32 clients, 3 in flight each": PACED.full,
     "the same at half of Flotilla's rate": PACED.half,
-    "256 KiB batches, 6 partitions, 8 clients x 3": bench("produce --batch 256KiB --clients 8 --in-flight 3"),
-    "16 KiB batches, 1 partition, 32 clients x 3": bench(f"{BATCHES} --partitions 1"),
-    "16 KiB batches, 100 partitions, 32 clients x 3": bench(f"{BATCHES} --partitions 100"),
-    "64 KiB records, 16 clients x 3": bench("produce --record-size 64KiB --clients 16 --in-flight 3"),
-    "100 B, unbatched, 64 clients x 4": bench(f"{UNBATCHED} --record-size 100B --clients 64 --in-flight 4"),
-    "100 B, unbatched, 4 clients x 64": bench(f"{UNBATCHED} --record-size 100B --clients 4 --in-flight 64"),
-    "100 B, unbatched, 1 partition, 1 client x 256": bench(f"{ONE_STREAM} --record-size 100B --in-flight 256"),
-    "1 KiB, unbatched, 64 clients x 3": bench(f"{UNBATCHED} --clients 64 --in-flight 3"),
-    "1 KiB, unbatched, 1 partition, 1 client x 192": bench(f"{ONE_STREAM} --in-flight 192"),
-    "1 KiB, unbatched, 1 client x 1": bench(f"{UNBATCHED} --clients 1 --in-flight 1"),
-    "drain of a backlog, 1 consumer": bench(DRAIN),
-    "send to receive, 10 consumers, 1,000 records/s": bench(END_TO_END),
+    "256 KiB batches, 6 partitions, 8 clients, 3 in flight each":
+        bench("produce --batch 256KiB --clients 8 --in-flight 3"),
+    "16 KiB batches, 1 partition, 32 clients, 3 in flight each": bench(f"{BATCHES} --partitions 1"),
+    "16 KiB batches, 100 partitions, 32 clients, 3 in flight each": bench(f"{BATCHES} --partitions 100"),
+    "64 KiB records, 16 clients, 3 in flight each": bench("produce --record-size 64KiB --clients 16 --in-flight 3"),
+    "100 B, unbatched, 64 clients, 4 in flight each":
+        bench(f"{UNBATCHED} --record-size 100B --clients 64 --in-flight 4"),
+    "100 B, unbatched, 4 clients, 64 in flight each":
+        bench(f"{UNBATCHED} --record-size 100B --clients 4 --in-flight 64"),
+    "100 B, unbatched, 1 partition, 1 client, 256 in flight": bench(f"{ONE_STREAM} --record-size 100B --in-flight 256"),
+    "1 KiB, unbatched, 64 clients, 3 in flight each": bench(f"{UNBATCHED} --clients 64 --in-flight 3"),
+    "1 KiB, unbatched, 1 partition, 1 client, 192 in flight": bench(f"{ONE_STREAM} --in-flight 192"),
+    "1 KiB, unbatched, 1 client, 1 in flight": bench(f"{UNBATCHED} --clients 1 --in-flight 1"),
+    "read a backlog, 1 consumer": bench(DRAIN),
+    "end to end, 10 consumers, 1,000 records/s": bench(END_TO_END),
 }
 
 # A JVM compiles a path after thousands of calls, so Kafka gets many small requests, produces and fetches, before the
@@ -91,19 +94,19 @@ JVM_WARM_UP = 2 * [
 ]
 
 QUEUE_LOADS = {
-    "one queue, window 1": partial(clients.confirmed, window=1, queues=1),
-    "one queue, window 192": partial(clients.confirmed, window=192, queues=1),
-    "6 queues, window 192": partial(clients.confirmed, window=192, queues=6),
-    "6 queues, window 3,000": partial(clients.confirmed, window=3000, queues=6),
-    "100 queues, window 200": partial(clients.confirmed, window=200, queues=100),
+    "one queue, 1 in flight": partial(clients.confirmed, window=1, queues=1),
+    "one queue, 192 in flight": partial(clients.confirmed, window=192, queues=1),
+    "6 queues, 192 in flight": partial(clients.confirmed, window=192, queues=6),
+    "6 queues, 3,000 in flight": partial(clients.confirmed, window=3000, queues=6),
+    "100 queues, 200 in flight": partial(clients.confirmed, window=200, queues=100),
 }
 
 # PerfTest leaves its queues behind, so the load with the most queues is the last.
 WORK_LOADS = {
-    "one queue, window 1": partial(clients.perf_test, window=1, queues=1),
-    "one queue, window 192": partial(clients.perf_test, window=192, queues=1),
-    "6 queues, window 192": partial(clients.perf_test, window=192, queues=6),
-    "100 queues, window 200": partial(clients.perf_test, window=200, queues=100),
+    "one queue, 1 in flight": partial(clients.perf_test, window=1, queues=1),
+    "one queue, 192 in flight": partial(clients.perf_test, window=192, queues=1),
+    "6 queues, 192 in flight": partial(clients.perf_test, window=192, queues=6),
+    "100 queues, 200 in flight": partial(clients.perf_test, window=200, queues=100),
 }
 
 TOOL_LOADS = {
@@ -116,8 +119,8 @@ TOOL_LOADS = {
 BULK_LOADS = {
     "producer, a commit every 100 ms": partial(transactions.producer_test, options="--transaction-duration-ms 100"),
     "producer, idempotent": partial(transactions.producer_test, options=""),
-    "drain, a tenth aborted, read_committed": partial(transactions.drain, isolation="read_committed"),
-    "drain, a tenth aborted, read_uncommitted": partial(transactions.drain, isolation="read_uncommitted"),
+    "read a backlog, 10% aborted, read_committed": partial(transactions.drain, isolation="read_committed"),
+    "read a backlog, 10% aborted, read_uncommitted": partial(transactions.drain, isolation="read_uncommitted"),
 }
 
 COMMIT_LOADS = {
@@ -129,7 +132,7 @@ COMMIT_LOADS = {
 }
 
 SHARE_DRAINS = {
-    f"drain, {of}, {source}, {by}": partial(shares.drain, size=size, partitions=partitions, members=members)
+    f"read a backlog, {of}, {source}, {by}": partial(shares.drain, size=size, partitions=partitions, members=members)
     for size, of in [(100, "100 B"), (1024, "1 KiB")]
     for partitions, source in [(1, "1 partition"), (6, "6 partitions")]
     for members, by in [(1, "1 member"), (16, "16 members")]
@@ -137,7 +140,7 @@ SHARE_DRAINS = {
 SHARE_LATENCY = partial(shares.latency, partitions=6, members=16)
 # The cluster lacks a node after the pause, so that load is the last.
 SHARE_LOADS = SHARE_DRAINS | {
-    "send to receive, 1,000 records/s, 6 partitions, 16 members": SHARE_LATENCY,
+    "end to end, 1,000 records/s, 6 partitions, 16 members": SHARE_LATENCY,
     "leader killed, 1,000 records/s, 1 partition, 1 member": shares.pause,
 }
 
@@ -150,10 +153,10 @@ STREAM_LOADS = {
 }
 
 NATS_LOADS = {f"JetStream, {name.replace('queue', 'stream')}": load for name, load in QUEUE_LOADS.items()} | {
-    "core, one node, window 1,000": partial(clients.core, window=1000, nodes=1),
-    "core, two nodes, window 1,000": partial(clients.core, window=1000, nodes=2),
-    "core, two nodes, 100 B, window 10,000": partial(clients.core, window=10_000, nodes=2, size=100),
-    "core, two nodes, window 1": partial(clients.core, window=1, nodes=2),
+    "core, one node, 1,000 in flight": partial(clients.core, window=1000, nodes=1),
+    "core, two nodes, 1,000 in flight": partial(clients.core, window=1000, nodes=2),
+    "core, two nodes, 100 B, 10,000 in flight": partial(clients.core, window=10_000, nodes=2, size=100),
+    "core, two nodes, 1 in flight": partial(clients.core, window=1, nodes=2),
 }
 
 NATS_BENCH_LOADS = {
@@ -164,18 +167,18 @@ NATS_BENCH_LOADS = {
     "durable, fetch, batches of 10": partial(nats_bench.durable, verb="fetch", batch=10),
     "ordered consumer": nats_bench.ordered,
     "ordered consumer, 128 B": partial(nats_bench.ordered, size=SMALL_BYTES),
-    "a bucket's gets, 8 clients": partial(nats_bench.gets, clients=8),
+    "key-value gets, 8 clients": partial(nats_bench.gets, clients=8),
     "publish, one subject": partial(nats_bench.publishes, subjects=1),
     "publish, 100,000 subjects": partial(nats_bench.publishes, subjects=100_000),
 }
 
 FAIRNESS_LOADS = {
-    "a process that burns a core": fairness.burner,
-    "a flood by Kafka": fairness.kafka_flood,
-    "a flood by AMQP": partial(fairness.flood, protocol="amqp", load="amqp"),
-    "a flood by Redis": partial(fairness.flood, protocol="redis", load="xadd"),
-    "a flood by NATS": partial(fairness.flood, protocol="nats", load="nats"),
-    "Kafka's flood, with a quota of a tenth of its speed": fairness.held_flood,
+    "a process that keeps one core busy": fairness.burner,
+    "bulk Kafka writer": fairness.kafka_flood,
+    "bulk AMQP writer": partial(fairness.flood, protocol="amqp", load="amqp"),
+    "bulk Redis writer": partial(fairness.flood, protocol="redis", load="xadd"),
+    "bulk NATS writer": partial(fairness.flood, protocol="nats", load="nats"),
+    "bulk Kafka writer, with a quota of 10% of its rate": fairness.held_flood,
 }
 
 KAFKA = Kafka("Apache Kafka, defaults")
@@ -190,29 +193,28 @@ TABLES = {
         systems=[Flotilla("kafka"), KAFKA],
         warm_up=[TOOL_LOADS["consumer, 6 partitions"]],
         loads=TOOL_LOADS,
-        extent=lambda seconds: f"passed {clients.RECORDS_FOR_A_SECOND * seconds:,} records"),
+        extent=lambda seconds: f"{clients.RECORDS_FOR_A_SECOND * seconds:,} records"),
     "transactions": Table(
         systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
         warm_up=[COMMIT_LOADS[f"commits, {protocol}, 6 partitions, 32 producers"] for protocol in ("TV1", "TV2")],
         loads=BULK_LOADS | COMMIT_LOADS,
         # With a flush for each batch, writing their records would take longer than all the other loads.
         left_out=dict.fromkeys(BULK_LOADS, KAFKA_FLUSHING.name),
-        extent=lambda seconds: f"ran for {seconds} s, or as a producer wrote "
-                               f"{clients.RECORDS_FOR_A_SECOND * seconds:,} records,"),
+        extent=lambda seconds: f"{seconds} s (producer: {clients.RECORDS_FOR_A_SECOND * seconds:,} records)"),
     "share": Table(
         # The flush is the broker's setting, so it also holds for the topic in which Kafka keeps acknowledgements.
         systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
-        warm_up=[SHARE_LATENCY, SHARE_DRAINS["drain, 100 B, 6 partitions, 16 members"]],
+        warm_up=[SHARE_LATENCY, SHARE_DRAINS["read a backlog, 100 B, 6 partitions, 16 members"]],
         loads=SHARE_LOADS,
-        extent="ran for {} s, or until a partition was drained,".format,
+        extent="up to {} s".format,
         kafka_version="4.4.0"),
     "queues": Table(
         systems=[Flotilla("amqp"), Rabbit()],
-        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
-        loads=QUEUE_LOADS | {"one queue, window 192, by lapin": partial(clients.lapin, window=192)}),
+        warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
+        loads=QUEUE_LOADS | {"one queue, 192 in flight, with lapin": partial(clients.lapin, window=192)}),
     "work": Table(
         systems=[Flotilla("amqp"), Rabbit()],
-        warm_up=[WORK_LOADS["6 queues, window 192"]],
+        warm_up=[WORK_LOADS["6 queues, 192 in flight"]],
         loads=WORK_LOADS),
     "streams": Table(
         systems=[Flotilla("redis"), Valkey()],
@@ -220,13 +222,13 @@ TABLES = {
         loads=STREAM_LOADS),
     "nats": Table(
         systems=[Flotilla("nats"), Nats()],
-        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
+        warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=NATS_LOADS),
     "nats-bench": Table(
         systems=[Flotilla("nats"), Nats()],
-        warm_up=[QUEUE_LOADS["6 queues, window 192"]],
+        warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=NATS_BENCH_LOADS,
-        extent=lambda seconds: f"of nats {programs.NATS_TOOL_VERSION} ran for at least {seconds} s"),
+        extent=lambda seconds: f"at least {seconds} s of nats {programs.NATS_TOOL_VERSION}"),
     "fairness": Table(
         systems=[Flotilla("amqp", doors=("kafka", "redis", "nats")), KAFKA, Rabbit()],
         warm_up=[fairness.quiet],

@@ -1,4 +1,4 @@
-"""Reports as tables: those of docs/performance.md, each between two marks of its own, and those of the terminal."""
+"""Reports as tables: those of docs/benchmarks.md, each between two marks of its own, and those of the terminal."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from pathlib import Path
 from clients import Report
 from programs import ROOT
 
-PAGE = ROOT / "docs" / "performance.md"
+PAGE = ROOT / "docs" / "benchmarks.md"
 END = "<!-- end -->"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),
@@ -92,18 +92,18 @@ def column(reports: list[Report]) -> list[str]:
 def side_by_side(results: Results) -> str:
     """The page's table, with a row for each load and a column for each system; of two systems, also their ratio."""
     medians = results.medians().values()
-    headings = ["load", *results.versions]
-    labels = [*results.loads, "*CPU s/GB, first load*", "*memory of all nodes, MiB*"]
+    headings = ["Workload", *results.versions]
+    labels = [*results.loads, "*CPU s/GB, first workload*", "*memory of all nodes, MiB*"]
     columns = [column([reports[system] for reports in medians]) for system in results.versions]
     if len(results.versions) == 2:
-        headings.append("ratio")
+        headings.append("Ratio")
         columns.append([*(ratio(*reports.values(), "records_per_s") for reports in medians), "", ""])
     return grid(headings, [list(row) for row in zip(labels, *columns)])
 
 
 def only_cells(results: Results) -> str:
     rows = [[load, *map(cell, reports.values())] for load, reports in results.medians().items()]
-    return grid(["load", *results.versions], rows)
+    return grid(["Workload", *results.versions], rows)
 
 
 def against(results: Results) -> str:
@@ -128,9 +128,11 @@ def machine(folder: Path) -> str:
 
 
 def conditions(results: Results, extent: str, folder: Path, commit: str) -> str:
-    rounds = "" if results.rounds == 1 else f" (median of {results.rounds} rounds)"
+    rounds = "1 round" if results.rounds == 1 else f"median of {results.rounds} rounds"
     versions = ", ".join(dict.fromkeys(results.versions.values()))
-    return paragraph(f"Each load {extent}{rounds} on {machine(folder)}, with {versions}. Flotilla is commit {commit}.")
+    items = {"Run": f"{extent}, {rounds}", "Machine": machine(folder), "Versions": versions, "Flotilla commit": commit}
+    lines = [textwrap.fill(f"- {label}: {text}", 120, subsequent_indent="  ") for label, text in items.items()]
+    return "\n".join(["", *lines, ""])
 
 
 def gaps(results: Results) -> str:
@@ -149,10 +151,18 @@ def has_mark(table: str) -> bool:
     return mark(table) in PAGE.read_text(encoding="utf-8")
 
 
+def marked_text(table: str) -> str:
+    return PAGE.read_text(encoding="utf-8").partition(mark(table))[2].partition(END)[0]
+
+
+def condition(table: str, label: str) -> str:
+    """Reads back the first line of an item that `conditions` wrote under a table."""
+    return marked_text(table).split(f"\n- {label}: ")[1].splitlines()[0]
+
+
 def read(table: str) -> list[list[str]]:
     """The cells of each line of a table of the page."""
-    text = PAGE.read_text(encoding="utf-8").partition(mark(table))[2].partition(END)[0]
-    return [line[2:-2].split(" | ") for line in text.splitlines() if line.startswith("|")]
+    return [line[2:-2].split(" | ") for line in marked_text(table).splitlines() if line.startswith("|")]
 
 
 def replace(table: str, text: str, page: Path = PAGE) -> None:

@@ -1,4 +1,8 @@
-"""Every link of a Markdown file, and every page of docs/ that another file names, must lead to a file and a heading."""
+"""Checks that readers can find their way through the manual.
+
+Every link of a Markdown file, and every page of docs/ that another file names, must lead to a file and an anchor.
+Every page must be in its index, and the pages for users must contain the common search terms.
+"""
 
 import os
 import re
@@ -6,10 +10,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import search_terms
 from common import REPOSITORY
 
 NOT_OURS = {".git", "target", "node_modules", "flotilla-dev", "__pycache__", "vendor"}
 COLUMNS_MAX = 120
+# CONTRIBUTING.md is the index of these pages, and README.md is the index of all others.
+FOR_CONTRIBUTORS = {"ARCHITECTURE.md", "benchmarks.md", "dependencies.md", "development.md", "simulation.md"}
 
 
 def files() -> Iterator[Path]:
@@ -33,7 +40,10 @@ def anchor(heading: str) -> str:
 
 
 def anchors(page: Path) -> set[str]:
-    return {anchor(heading) for heading in re.findall(r"^#+ (.*)", prose(page), re.M)}
+    text = prose(page)
+    headings = re.findall(r"^#+ (.*)", text, re.M)
+    explicit = re.findall(r'(?<!`)<a id="([^"]+)">', text)
+    return {*map(anchor, headings), *explicit}
 
 
 def links(file: Path) -> Iterator[tuple[Path, str]]:
@@ -55,8 +65,13 @@ def mistakes() -> Iterator[str]:
                 yield f"{file}: {target} has no heading #{fragment}"
 
     readme, *others = pages()
-    listed = {target for target, _ in links(readme)}
-    yield from (f"{readme}: no link leads to {page}" for page in others if page not in listed)
+    for page in others:
+        index = REPOSITORY / "CONTRIBUTING.md" if page.name in FOR_CONTRIBUTORS else readme
+        if page not in {target for target, _ in links(index)}:
+            yield f"{index}: no link leads to {page}"
+
+    for term in search_terms.missing(prose(page) for page in pages() if page.name not in FOR_CONTRIBUTORS):
+        yield f'no heading or first sentence of a section contains "{term}"'
 
     for page in pages():
         for line in prose(page).splitlines():

@@ -79,7 +79,7 @@ async fn a_folder_opens_the_listeners_for_redis_and_nats() {
     assert!(matches!(&unreachable, Err(Error::Invalid(why)) if why.contains("other than 0")), "{unreachable:?}");
 }
 
-/// Follows docs/embedded.md#growing.
+/// Follows docs/embedded.md#move-to-a-cluster.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "test-long: slow"]
 async fn a_folder_grows_into_three_nodes() {
