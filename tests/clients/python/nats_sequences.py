@@ -1,7 +1,7 @@
 """Sends seeded random sequences of JetStream requests to Flotilla and to a real nats-server, and compares the results.
 
 Usage: nats_sequences.py NATS_SERVER COUNT, with FLOTILLA_NATS. FLOTILLA_SEED is the first of COUNT seeds.
-Only an entry of ALLOWED excuses a difference, and each entry quotes a row of docs/nats.md.
+Only an entry of ALLOWED excuses a difference, and each entry quotes a row of docs/nats-reference.md.
 """
 
 import json
@@ -39,7 +39,9 @@ ACKS = ["+ACK", "", "-NAK", "-NAK", NAK_BRIEFLY, "-NAK 1h", "+WPI", "+TERM", "+T
 # A row of the manual's differences: its first cell, the results that it covers, and what still holds for them.
 Allowed = namedtuple("Allowed", "row path holds", defaults=(None, None))
 ALLOWED = {
-    "stream_bytes": Allowed("a stream's bytes", "/stream/bytes", lambda theirs, ours, _: (theirs == 0) == (ours == 0)),
+    "stream_bytes": Allowed(
+        "Stream size in bytes", "/stream/bytes", lambda theirs, ours, _: (theirs == 0) == (ours == 0),
+    ),
     "filtered_num_pending": Allowed(
         "`num_pending` of a consumer with a filter", "/received/*/filtered_pending",
         lambda theirs, ours, _: theirs and ours and theirs < ours,
@@ -50,23 +52,23 @@ ALLOWED = {
     ),
     "ack_floor": Allowed("`ack_floor`", "/consumers/?/ack_floor", lambda _, ours, consumer: consumer.may_have_floor(ours)),
     "spent": Allowed(
-        "a `-NAK` of the last delivery", "/consumers/?/num_[ar]*",  # num_ack_pending and num_redelivered
+        "`-NAK` of the last delivery", "/consumers/?/num_[ar]*",  # num_ack_pending and num_redelivered
         lambda theirs, ours, consumer: 0 < theirs - ours <= len(consumer.spent()),
     ),
     "no_responders": Allowed(
-        "headers of a status", "/received/pull.*/0",
+        "Headers of status messages", "/received/pull.*/0",
         lambda theirs, ours, _: theirs and ours and theirs["status"] == ours["status"] == "503",
     ),
     # `Server.ack` sends such a -NAK to Flotilla alone, where it must change nothing.
-    "stale_nak": Allowed("a `-NAK`"),
+    "stale_nak": Allowed("`-NAK` of an earlier delivery"),
     # After these the servers would go different ways, so `Server` avoids them where it names the entry.
-    "nak_order": Allowed("messages that are due again"),
-    "future_start": Allowed("an `opt_start_seq` beyond the stream's end"),
-    "new_filter": Allowed("a consumer's new filter"),
-    "no_wait_at_limit": Allowed("a pull with `no_wait` at `max_ack_pending`"),
-    "reader_order": Allowed("several waiting pulls of a [reader](#readers)"),
-    "removal": Allowed("a message that is removed"),
-    "purge": Allowed("a purge"),
+    "nak_order": Allowed("Order of redeliveries"),
+    "future_start": Allowed("`opt_start_seq` beyond the end of the stream"),
+    "new_filter": Allowed("Changing a consumer's filter"),
+    "no_wait_at_limit": Allowed("Pull request with `no_wait` at `max_ack_pending`"),
+    "reader_order": Allowed("Several waiting pull requests on a reader"),
+    "removal": Allowed("Effect of a removed message on consumers"),
+    "purge": Allowed("Side effects of a purge"),
 }
 
 
@@ -552,9 +554,10 @@ def nats_server(program):
 
 
 def main():
-    manual = (Path(__file__).parents[3] / "docs/nats.md").read_text().partition("## Differences from NATS")[2]
+    page = Path(__file__).parents[3] / "docs/nats-reference.md"
+    manual = page.read_text().partition("## Differences from NATS")[2]
     for name, entry in ALLOWED.items():
-        assert f"\n| {entry.row} |" in manual, f"docs/nats.md has no row for {name}"
+        assert f"\n| {entry.row} |" in manual, f"docs/nats-reference.md has no row for {name}"
 
     first, count, start = int(os.environ.get("FLOTILLA_SEED", "1")), int(sys.argv[2]), time.monotonic()
     nodes = os.environ["FLOTILLA_NATS"].split(",")

@@ -30,12 +30,12 @@ KINDS_MAX = 10
 Allowed = namedtuple("Allowed", "page row")
 ALLOWED = {
     "set_on_stream": Allowed("redis-keys.md", "`SET` on a stream, a queue or a topic"),
-    "claim_ties": Allowed("redis.md", "the order of `CLAIM`"),
-    "mistakes": Allowed("redis.md", "a mistake in a command"),
-    "no_key_text": Allowed("redis.md", "`XGROUP` on a missing key"),
-    "noack_settles": Allowed("redis.md", "`NOACK`"),
+    "claim_ties": Allowed("redis-reference.md", "Order of entries with `CLAIM`"),
+    "mistakes": Allowed("redis-reference.md", "Invalid commands"),
+    "no_key_text": Allowed("redis-reference.md", "`XGROUP` on a missing key"),
+    "noack_settles": Allowed("redis-reference.md", "`NOACK`"),
     "subscribed_exec": Allowed("redis-channels.md", "`EXEC` by a subscriber in RESP2"),
-    "empty_channel": Allowed("redis-channels.md", "the pattern `*`"),
+    "empty_channel": Allowed("redis-channels.md", "The pattern `*`"),
 }
 
 Error = namedtuple("Error", "error")
