@@ -1,11 +1,14 @@
-# Alerts for Prometheus (rule_files). Each says what it means and what to do, and has the label cluster_id. The job may have any name.
-# `runbook` names a section of the manual, which the package has in /usr/share/doc/flotilla.
-# tests/deploy/alerts.yml has a firing and a quiet case for each. Keep the rules in one group: the alerts read the three records.
+# Prometheus alerting rules for Flotilla. Add this file to `rule_files`. The scrape job can have any name.
+# Each alert has the label cluster_id, and a summary that says what is wrong and what to do.
+# The `runbook` annotation names a section of the manual, which the package installs in /usr/share/doc/flotilla.
+# Keep all rules in one group, because the alerts depend on the three recording rules.
+# tests/deploy/alerts.yml tests each alert with one case that fires and one that does not.
 groups:
   - name: flotilla
     rules:
-      # 1 for each target that is a node, with its cluster_id and node_id. A node that does not answer keeps them.
-      # A node of 0.1.0, or one that was down when Prometheus started, has neither.
+      # The value is 1 for each target that is a Flotilla node, with the labels cluster_id and node_id.
+      # A node that stops responding keeps both labels. A node has neither label if it does not export
+      # flotilla_node_info, or if it was down when Prometheus started.
       - record: flotilla:node
         expr: |
           topk by (job, instance) (1, group by (job, instance, cluster_id, node_id) (flotilla_node_info))
@@ -13,10 +16,11 @@ groups:
           or on (job, instance) group by (job, instance) (
             up{job="flotilla"} or (up and on (job, instance) last_over_time(flotilla_image_version[1h]))
           )
-      # What `flotilla cluster health` finds, as each node sees it.
+      # The health findings of `flotilla cluster health`, as each node reports them.
       - record: flotilla:node_findings
         expr: max by (job, instance, kind) (flotilla_findings) * on (job, instance) group_left (cluster_id, node_id) flotilla:node
-      # The same for each cluster. A node that is cut off takes the others for dead, so it counts only if no node has a majority.
+      # The health findings of each cluster. An isolated node reports all other nodes as down, so its findings count
+      # only if no node can reach a majority.
       - record: flotilla:findings
         expr: |
           max by (cluster_id, kind) (
@@ -24,7 +28,8 @@ groups:
           )
           or max by (cluster_id, kind) (flotilla:node_findings{cluster_id!=""})
 
-      # The finding covers a node that is cut off from the others, or is no target, like a pod that cannot be scheduled.
+      # The node_down finding covers a node that is isolated from the other nodes, and a node that is not a scrape
+      # target, such as a pod that cannot be scheduled.
       - alert: NodeDown
         expr: |
           (up == 0) * on (job, instance) group_left (cluster_id, node_id) flotilla:node
@@ -32,70 +37,70 @@ groups:
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ if $labels.instance }}Node {{ $labels.instance }} does not answer{{ else }}The cluster misses {{ $value }} of its nodes; `flotilla cluster health` names them{{ end }}. Start the node again, or replace it before a second one goes."
+          summary: "{{ if $labels.instance }}Node {{ $labels.instance }} does not respond{{ else }}The cluster cannot reach {{ $value }} of its nodes; `flotilla cluster health` lists them{{ end }}. Restart or replace the node before a second node fails."
           runbook: docs/runbook.md#a-node-is-down
       - alert: NoMajority
         expr: flotilla:findings{kind="no_majority"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "No node reaches a majority of the cluster, so nothing can be written. Start the nodes that `flotilla cluster health` names, or mend the network between them."
+          summary: "The cluster has lost its quorum: no node can reach a majority, so most writes fail. Start the nodes that `flotilla cluster health` lists, or fix the network between them."
           runbook: docs/runbook.md#the-majority-is-gone
       - alert: NoController
         expr: flotilla:findings{kind="no_controller"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "Nobody leads the controller: topics and nodes cannot change. Look at /readyz of each node: a majority has to be up and reach each other."
+          summary: "The controller has no leader, so topics and nodes cannot be changed. Check /readyz on each node. A majority of the nodes must be running and able to reach each other."
           runbook: docs/runbook.md#the-majority-is-gone
       - alert: OfflinePartition
         expr: flotilla:findings{kind="leaderless"} > 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} partitions have no leader: a majority of their replicas is down. `flotilla topic describe` says which nodes hold them."
+          summary: "{{ $value }} partitions have no leader because a majority of their replicas is down. Find their nodes with `flotilla topic describe`, and start those nodes."
           runbook: docs/runbook.md#partitions-have-no-leader
       - alert: NodeUnready
         expr: flotilla:node_findings{kind="node_unready"} > 0 unless on (cluster_id) flotilla:findings{kind="no_majority"} > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Node {{ $labels.instance }} runs and does not serve. Its /readyz says why."
+          summary: "Node {{ $labels.instance }} is running but is not ready to serve clients. Check /readyz on that node for the reason."
           runbook: docs/runbook.md#a-node-is-not-ready
       - alert: FoundersMissing
         expr: flotilla:findings{kind="founders_missing"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} of the nodes that founded the cluster have not registered. Start every node that `seeds` names."
+          summary: "{{ $value }} of the cluster's initial nodes have not registered. Start every node that is listed in `seeds`."
           runbook: docs/runbook.md#the-cluster-does-not-form
       - alert: LinkCut
         expr: flotilla:findings{kind="link_cut"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} links between nodes are cut. `flotilla cluster health` names them: look at the network and the firewalls."
+          summary: "{{ $value }} pairs of nodes cannot reach each other. Find them with `flotilla cluster health`, and check the network and the firewalls."
           runbook: docs/runbook.md#two-nodes-cannot-reach-each-other
       - alert: SharedAddress
         expr: flotilla:findings{kind="shared_address"} > 0
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Two nodes tell clients the same address, so clients miss one of them. `flotilla cluster health` names them: give each its own under `advertise`."
+          summary: "Two nodes advertise the same address, so clients cannot reach one of them. Find the nodes with `flotilla cluster health`, and give each node its own address under `advertise`."
           runbook: docs/runbook.md#clients-cannot-connect
       - alert: FolderForked
         expr: flotilla:findings{kind="fork"} > 0
         for: 0m
         labels: { severity: page }
         annotations:
-          summary: "The data folders of two nodes have different histories, and refuse each other. Nothing is replaced by itself; `flotilla cluster health` says what to do."
+          summary: "The data directories of two nodes have conflicting histories, so the nodes reject each other. Flotilla does not repair this automatically. Run `flotilla cluster health` for the next steps."
           runbook: docs/runbook.md#data-folders-have-forked
       - alert: UnderReplicated
         expr: flotilla:findings{kind="under_replicated"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} partitions have fewer replicas alive and in sync than they should. One more failure may stop them."
+          summary: "{{ $value }} partitions have a replica that is down or out of sync, and one more failure may make them unavailable. Start any node that is down, and do not stop another node."
           runbook: docs/runbook.md#replicas-are-missing
       - alert: FewReplicas
         expr: |
@@ -104,74 +109,76 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} topics have one or two replicas, and stop when one node dies. `flotilla cluster health` names them; `flotilla topic alter NAME --replication 3` mends each."
+          summary: "{{ $value }} topics have only one or two replicas, and become unavailable when one node fails. Find them with `flotilla cluster health`, and run `flotilla topic alter NAME --replication 3` for each topic."
           runbook: docs/runbook.md#topics-have-too-few-replicas
       - alert: NodeStalls
         expr: flotilla:findings{kind="node_stalls"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} nodes keep standing still, so failovers wait longer. `flotilla cluster health` names them: give them processor time, or raise raft.node_dead_after on all nodes."
+          summary: "{{ $value }} nodes stall repeatedly, so failovers take longer. Find the nodes with `flotilla cluster health`. Give them more CPU, or raise raft.node_dead_after on all nodes."
           runbook: docs/runbook.md#leaders-keep-changing
       - alert: BoundReached
         expr: flotilla:findings{kind="bound_reached"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "A bound stops the work of a queue or a named cursor, as when hot keys fill the look-ahead of order by key, or Redis' strings are nearly full. `flotilla cluster health` names it, and says what to do."
+          summary: "An internal limit is blocking a queue or named cursor, or the space for Redis strings is nearly full. For example, a few busy keys can block a queue that is ordered by key. Run `flotilla cluster health` to see the limit and what to do."
           runbook: docs/runbook.md#a-bound-stops-a-queue
       - alert: ShareGroupBlocked
         expr: flotilla:findings{kind="share_group_blocked"} > 0
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: "A share group gets no records from a partition, because a Redis group, a JetStream consumer or another cursor has its name there. `flotilla cluster health` names the cursor."
+          summary: "A share group receives no records from a partition, because a Redis consumer group, JetStream consumer or other cursor there has the same name. Find the cursor with `flotilla cluster health`. Use another group name, or delete the cursor if it is unused."
           runbook: docs/runbook.md#a-share-group-gets-nothing
-      # A node reports a transaction from half of its timeout on, so a Flink job with long checkpoints stays quiet.
+      # A node reports a transaction only after half of its timeout, so a Flink job with a long checkpoint interval
+      # does not trigger this alert.
       - alert: LongTransaction
         expr: max by (cluster_id, transactional_id, topic) (flotilla_long_transaction_seconds * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ if $labels.transactional_id }}The transaction {{ $labels.transactional_id }}{{ else }}A transaction that no coordinator names{{ end }} has held up the readers of {{ $labels.topic }} for {{ $value }} s. Check its producer; `flotilla transaction abort ID` ends it at once, and its records are then never delivered."
+          summary: "{{ if $labels.transactional_id }}Transaction {{ $labels.transactional_id }}{{ else }}A transaction with an unknown id{{ end }} has blocked the consumers of {{ $labels.topic }} for {{ $value }} s. Check its producer. `flotilla transaction abort ID` aborts the transaction immediately and discards its records."
           runbook: docs/runbook.md#a-transaction-holds-readers-up
       - alert: ClockWrong
         expr: max by (cluster_id) (flotilla:findings{kind=~"clock_wrong|clocks_differ"}) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "The clocks of the nodes differ by more than a minute. `flotilla cluster health` names the nodes: set their clocks by NTP, before a second wrong clock makes messages expire early."
+          summary: "The clocks of the nodes differ by more than a minute. Find the nodes with `flotilla cluster health`, and enable NTP on them. A second wrong clock can make messages expire early."
           runbook: docs/runbook.md#a-clock-is-wrong
       - alert: QuarantinedReplica
         expr: sum by (cluster_id) (flotilla_quarantined_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "A replica takes no part because its disk contradicts its leader's log or itself. /readyz of its node says which, why and what to do."
+          summary: "A replica is quarantined because its data is inconsistent or differs from its leader's log. Check /readyz on its node to see the replica, the reason and what to do."
           runbook: docs/runbook.md#a-replica-is-quarantined
       - alert: ReplicasDiffer
         expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m
         labels: { severity: page }
         annotations:
-          summary: "Nodes {{ $labels.nodes }} hold different metadata or consumer groups in Raft group {{ $labels.group }}, at index {{ $value }}. Nothing is replaced by itself; `flotilla cluster health` says what to do."
+          summary: "Nodes {{ $labels.nodes }} have different metadata or consumer group state in Raft group {{ $labels.group }} at index {{ $value }}. Flotilla does not repair this automatically. Run `flotilla cluster health` for the next steps."
           runbook: docs/runbook.md#replicas-differ
       - alert: OutgrownReplica
         expr: sum by (cluster_id) (flotilla_outgrown_replicas * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "The metadata or a coordinator of groups is too large for a snapshot, so that its log only grows. The node's log says which: delete groups, or topics, queues and bindings."
+          summary: "The state of the controller or a group coordinator is too large for a snapshot, so its log keeps growing. The node's log shows which one. For a coordinator, delete consumer groups. For the controller, delete topics, queues and bindings."
           runbook: docs/runbook.md#the-metadata-is-too-large
       - alert: BrokenInvariant
         expr: flotilla_broken_invariants * on (job, instance) group_left (cluster_id) flotilla:node > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. That is a bug: report it with the errors in the node's log. A restart resets the count."
+          summary: "{{ $value }} internal checks have failed on {{ $labels.instance }}. This is a bug. Report it with the errors from the node's log. A restart resets the count."
           runbook: docs/runbook.md#a-node-reports-a-bug
-      # All kinds of consumer, each under the label group, cursor or queue. A queue that has had no worker for a day may
-      # hold dead letters or retries by design. A node of 0.2.0 has only the metrics of groups and of cursors.
+      # Covers every kind of consumer, under the label group, cursor or queue. A queue that has had no consumer for a
+      # day is ignored, because it may be a dead-letter or retry queue. The last `or` covers older nodes, which export
+      # lag metrics only for groups and cursors.
       - alert: GroupLagSeconds
         expr: |
           max by (cluster_id, group, cursor, queue, topic) (
@@ -189,7 +196,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "A message of {{ $labels.topic }} has waited {{ $value }} s for {{ if $labels.group }}group {{ $labels.group }}{{ else }}{{ or $labels.cursor $labels.queue }}{{ end }}. `flotilla consumer ls {{ $labels.topic }}` shows the groups, workers and cursors that read it."
+          summary: "The consumer lag of {{ if $labels.group }}group {{ $labels.group }}{{ else }}{{ or $labels.cursor $labels.queue }}{{ end }} on {{ $labels.topic }} is {{ $value }} s. Run `flotilla consumer ls {{ $labels.topic }}`, and check whether the consumers are stopped or too slow."
           runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupLagGrowing
         expr: |
@@ -198,7 +205,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "The lag of group {{ $labels.group }} grows by {{ $value }} records a second: it reads more slowly than is written."
+          summary: "The lag of consumer group {{ $labels.group }} is growing by {{ $value }} records per second, because producers write faster than the group reads. Check the consumers, or add more."
           runbook: docs/runbook.md#a-group-falls-behind
       - alert: GroupWithoutMembers
         expr: |
@@ -207,21 +214,21 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "Group {{ $labels.group }} has records to read and no member to read them."
+          summary: "Consumer group {{ $labels.group }} has unread records but no members. Start its consumers, or delete the group if it is no longer needed."
           runbook: docs/runbook.md#a-group-falls-behind
       - alert: CursorLostMessages
         expr: sum by (cluster_id, cursor, topic) (increase(flotilla_cursor_lost_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "Retention or a trim has deleted messages of {{ $labels.topic }} that cursor {{ $labels.cursor }} had not read. `flotilla cursor ls` counts them: keep records longer, or set the rule `pins`."
+          summary: "Retention or a trim has deleted messages from {{ $labels.topic }} before cursor {{ $labels.cursor }} read them. `flotilla cursor ls` shows how many. Increase the retention, or set `pins=true` on the cursor."
           runbook: docs/runbook.md#a-cursor-loses-messages
       - alert: CursorDeadLettersWait
         expr: sum by (cluster_id, cursor, topic) (flotilla_cursor_dead_letters_waiting * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} dead letters of cursor {{ $labels.cursor }} on {{ $labels.topic }} cannot leave, and keep its log from shrinking. `flotilla cursor ls` names their topic: create it, or give it a leader."
+          summary: "Cursor {{ $labels.cursor }} on {{ $labels.topic }} cannot write {{ $value }} dead letters to its dead-letter topic, so retention cannot shrink the log. Find the dead-letter topic with `flotilla cursor ls`, and make sure that it exists and has a leader."
           runbook: docs/runbook.md#dead-letters-wait
       - alert: QueueBacklog
         expr: |
@@ -230,49 +237,49 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "Queue {{ $labels.queue }} has {{ $value }} messages to be delivered and grows: its consumers are too few or too slow. `flotilla queue describe --vhost {{ $labels.vhost }} {{ $labels.queue }}` says how many there are."
+          summary: "Queue {{ $labels.queue }} has {{ $value }} ready messages and is growing, because its consumers are too few or too slow. Check the consumers with `flotilla queue describe --vhost {{ $labels.vhost }} {{ $labels.queue }}`."
           runbook: docs/runbook.md#a-queue-grows
       - alert: QueueOldestUnacked
         expr: max by (cluster_id, vhost, queue) (flotilla_queue_oldest_unacked_seconds * on (job, instance) group_left (cluster_id) flotilla:node) > 600
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "A consumer of queue {{ $labels.queue }} has had a message for {{ $value }} s without acknowledging it: look whether it hangs. After x-consumer-timeout the message is given to another."
+          summary: "A message in queue {{ $labels.queue }} has been unacknowledged for {{ $value }} s. Check whether its consumer hangs. After x-consumer-timeout, the message is delivered to another consumer."
           runbook: docs/runbook.md#a-consumer-holds-a-message
       - alert: QueueDeadLetters
         expr: sum by (cluster_id, vhost, queue, reason) (rate(flotilla_queue_dead_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} messages a second die in queue {{ $labels.queue }} ({{ $labels.reason }}). `flotilla queue peek` of where its dead letters go shows them; `flotilla queue redrive` sends them back once the cause is gone."
+          summary: "Queue {{ $labels.queue }} is dead-lettering {{ $value }} messages per second ({{ $labels.reason }}). Inspect the dead-letter queue with `flotilla queue peek`. Fix the cause, and then send the messages back with `flotilla queue redrive`."
           runbook: docs/runbook.md#messages-die
       - alert: MessagesUnroutable
         expr: sum by (cluster_id, instance) (rate(flotilla_unroutable_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Clients of {{ $labels.instance }} publish messages that no queue gets: a binding is missing, or a routing key is wrong."
+          summary: "Clients of {{ $labels.instance }} are publishing messages that reach no queue. Check for a missing binding or a wrong routing key."
           runbook: docs/runbook.md#messages-reach-no-queue
       - alert: DiskFullSoon
         expr: predict_linear(flotilla_disk_free_bytes[6h], 24 * 3600) * on (job, instance) group_left (cluster_id) flotilla:node < 0
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full within a day at this rate. `flotilla partition describe` says what holds the bytes; retention.ms and retention.bytes free them."
+          summary: "At the current rate, the disk of {{ $labels.instance }} will be full within a day. Check what uses the space with `flotilla partition describe`. Add space, or lower retention.ms or retention.bytes."
           runbook: docs/runbook.md#a-disk-is-full
       - alert: DiskLow
         expr: flotilla_disk_free_bytes * on (job, instance) group_left (cluster_id) flotilla:node < 2 * 1024 * 1024 * 1024
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Less than 2 GiB are left on the disk of {{ $labels.instance }}. Below storage.disk_free_bytes_min it refuses appends."
+          summary: "The disk of {{ $labels.instance }} has less than 2 GiB free. The node rejects writes below storage.disk_free_bytes_min. Add space, or reduce retention."
           runbook: docs/runbook.md#a-disk-is-full
       - alert: DiskFull
         expr: flotilla:findings{kind="disk_low"} > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "The disks of {{ $value }} nodes are below storage.disk_free_bytes_min, and writes are refused. `flotilla cluster health` names the nodes and their largest topics."
+          summary: "The free disk space of {{ $value }} nodes is near or below storage.disk_free_bytes_min, so writes are blocked or rejected. `flotilla cluster health` lists the nodes and their largest topics. Add space, or reduce retention."
           runbook: docs/runbook.md#a-disk-is-full
       - alert: FsyncSlow
         expr: |
@@ -282,7 +289,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "One in a hundred fsyncs of {{ $labels.instance }} takes more than 100 ms. Every confirm waits for them."
+          summary: "The 99th percentile of fsync latency on {{ $labels.instance }} is above 100 ms, and every acknowledgement waits for an fsync. Check whether the disk is overloaded or shared."
           runbook: docs/runbook.md#writes-are-slow
       - alert: CommitSlow
         expr: |
@@ -292,70 +299,72 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "One in a hundred commits through {{ $labels.instance }} takes more than a second."
+          summary: "The 99th percentile of commit latency on {{ $labels.instance }} is above 1 s. Check the disks, the network between the nodes, and CPU usage."
           runbook: docs/runbook.md#writes-are-slow
       - alert: ElectionChurn
         expr: sum by (cluster_id, instance) (rate(flotilla_raft_elections_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Leaders of partitions change all the time on {{ $labels.instance }}: look for pauses, slow disks and lost packets between the nodes."
+          summary: "Partition leaders are changing frequently on {{ $labels.instance }}. Check for process pauses, slow disks, and packet loss between the nodes."
           runbook: docs/runbook.md#leaders-keep-changing
       - alert: ConnectionsRefused
         expr: sum by (cluster_id, instance) (rate(flotilla_connections_refused_total[5m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} closes connections over its bound: limits.connections_max, too few open files, or clients that reconnect in a loop."
+          summary: "Node {{ $labels.instance }} is rejecting connections because it has reached a connection limit. Check limits.connections_max and the limit on open files, and look for clients that reconnect in a loop."
           runbook: docs/runbook.md#clients-cannot-connect
-      # A node renews a certificate of the cluster's CA with 30 days left, and so do Let's Encrypt's clients and cert-manager.
+      # Nodes renew certificates from the cluster's CA 30 days before expiry. Let's Encrypt clients and cert-manager
+      # do the same, so this alert fires only when a renewal is overdue.
       - alert: CertificateEndsSoon
         expr: flotilla_certificate_days_left * on (job, instance) group_left (cluster_id) flotilla:node < 21
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "A certificate ({{ $labels.certificate }}) of {{ $labels.instance }} ends in {{ $value }} days, and clients then refuse the node. Renew the files of tls.certificate, or replace the CA with `flotilla tls rotate`."
+          summary: "A certificate ({{ $labels.certificate }}) of {{ $labels.instance }} expires in {{ $value }} days, and clients will then reject the node. Renew the certificate in tls.certificate, or replace the CA with `flotilla tls rotate`."
           runbook: docs/runbook.md#a-certificate-ends-soon
       - alert: CertificateInvalid
         expr: flotilla:findings{kind="certificate_invalid"} > 0
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "A node shows a certificate that has expired or is not valid yet, so TLS clients refuse it. `flotilla cluster health` names the node and the certificate."
+          summary: "A node's certificate has expired or is not valid yet, so TLS clients reject the node. Find the node and the certificate with `flotilla cluster health`, and replace the certificate."
           runbook: docs/runbook.md#a-certificate-ends-soon
       - alert: RulesLenient
         expr: flotilla:findings{kind="lenient_rules"} > 0
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "The cluster is closed but not strict, so a grant alone opens the streams of Redis and NATS. Finalize the upgrade, read `flotilla acl missing`, and run `flotilla acl mode closed` again."
+          summary: "Authorization is enabled but not strict, so a vhost permission alone gives access to Redis and NATS streams. Finalize the upgrade, review `flotilla acl missing`, and run `flotilla acl mode closed` again."
           runbook: docs/runbook.md#the-rules-are-lenient
-      # Every node reports the finding, so the alert outlives the archiver's node; the age may be unknown then.
+      # Every node reports this finding, so the alert still fires when the archiving node is down. The age of the
+      # archive may be unknown in that case.
       - alert: ArchiveStale
         expr: flotilla:findings{kind="archive_stale"} > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "The archive has had no whole point for three intervals, or no running node has a place for it, so a lost cluster would lose all since the last point. `flotilla archive status` says why."
+          summary: "The archive has had no complete recovery point for three intervals, or no running node has an archive location. Writes after the last recovery point are not backed up. Run `flotilla archive status` for the reason."
           runbook: docs/runbook.md#the-archive-is-stale
       - alert: ArchiveDamaged
         expr: flotilla:findings{kind="archive_damaged"} > 0
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "An object of the archive is missing or changed, so some points cannot be restored. `flotilla archive status` names it: find out what changes the place."
+          summary: "An object in the archive is missing or was modified, so some recovery points cannot be restored. `flotilla archive status` shows the object. Check what else changes the archive location, for example a lifecycle rule."
           runbook: docs/runbook.md#the-archive-is-damaged
       - alert: ArchiveAtRisk
         expr: flotilla:findings{kind="archive_at_risk"} > 0
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "The archive gets its points, but a node cannot archive, nodes differ in its place or key, or old points cannot be deleted. `flotilla archive status` says which."
+          summary: "Recovery points are being stored, but a node cannot archive, nodes have different archive locations or keys, or old recovery points cannot be deleted. Run `flotilla archive status` for the reason."
           runbook: docs/runbook.md#the-archive-is-at-risk
       - alert: ActorsRestart
         expr: increase(flotilla_actor_restarts_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node > 5
         for: 0m
         labels: { severity: ticket }
         annotations:
-          summary: "Partition actors of {{ $labels.instance }} fail again and again; its log says why."
+          summary: "Partition tasks on {{ $labels.instance }} are failing and restarting repeatedly. This is a bug. Report it with the errors from the node's log."
           runbook: docs/runbook.md#a-node-reports-a-bug
