@@ -1,7 +1,7 @@
 # The Helm chart with its default values, written by `make manifests`.
 ---
 # Source: flotilla/templates/policies.yaml
-# The Kafka and admin ports admit anybody until the cluster requires logins.
+# The Kafka and admin ports accept any client until the cluster requires authentication.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -30,7 +30,7 @@ spec:
     matchLabels: { app.kubernetes.io/name: flotilla, app.kubernetes.io/instance: "flotilla" }
 ---
 # Source: flotilla/templates/services.yaml
-# Clients start here, at any ready node.
+# The address for clients. It leads to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -151,7 +151,8 @@ spec:
           startupProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900, terminationGracePeriodSeconds: 30 }
           livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
-          # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          # Waits until this node can stop safely. SIGTERM then drains the node. Unlike `node drain`, this drain does
+          # not persist after a restart.
           # `flotilla` finds the node token.
           lifecycle:
             preStop:

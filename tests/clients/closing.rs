@@ -1,5 +1,5 @@
-//! Working clients of all four protocols, while their cluster is closed by the steps of docs/security.md and
-//! docs/permissions.md. The switches are forced, since they would wait 70 s for the clients that have moved.
+//! Clients of all four protocols keep working while their cluster is secured as docs/enable-security.md describes.
+//! The commands use `--force`, because they would otherwise wait 70 s for the clients that have migrated.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};

@@ -4,7 +4,7 @@
 //!
 //! There is one test for each storage level of the previous release. From level 4 on, the cluster requires TLS, logins
 //! and permissions, and serves all four protocols. Lower levels have no users, so those clusters are secured after the
-//! upgrade, as docs/security.md describes.
+//! upgrade, as docs/enable-security.md describes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

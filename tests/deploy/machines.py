@@ -68,6 +68,7 @@ class Machine:
 
 
 def cluster(install: str, prefix: str = "/usr") -> list[Machine]:
+    """Starts three nodes from the packaged sample files, which configure a cluster without security."""
     debian()
     isolate()
     run("mount", "-t", "tmpfs", "fs", "/sys/fs")
@@ -80,7 +81,7 @@ def cluster(install: str, prefix: str = "/usr") -> list[Machine]:
             sed -i '1i amqp.users = ["guest:guest"]' node?.toml
             {documented("On each machine").replace("node1", f"node{machine.number}")}""")
     shutil.copy(BINARY, WORK / "out/flotilla")  # The desk has this build, whatever the nodes run.
-    machines[0].sh("PATH=/mnt\n" + documented("From your desk"))
+    machines[0].sh("PATH=/mnt\n" + documented("Connect without credentials"))
     machines[0].sh("echo kept | kcat -b 10.77.0.1 -P -t hello")
     return machines
 
@@ -95,7 +96,7 @@ def serve(machines: list[Machine], binary: str) -> None:
 
 def package() -> None:
     pack()
-    machines = cluster(documented("Debian package"))
+    machines = cluster(documented("Install the Debian package"))
     serve(machines, "/usr/bin/flotilla")
 
     main_pid = "systemctl show --value -p MainPID flotilla"
@@ -114,13 +115,13 @@ def package() -> None:
     serve(machines, "/usr/bin/flotilla")
 
     machines[0].sh("""cd; systemctl stop flotilla; mv /var/lib/flotilla /srv
-        sed -i s,/var/lib/flotilla,/srv/flotilla, /etc/flotilla/node.toml\n""" + documented("Another data folder"))
+        sed -i s,/var/lib/flotilla,/srv/flotilla, /etc/flotilla/node.toml\n""" + documented("Change the data directory"))
     serve(machines, "/usr/bin/flotilla")
 
 
 def archive() -> None:
     pack()
-    machines = cluster(documented("Tarball"), "/usr/local")
+    machines = cluster(documented("Install the tarball"), "/usr/local")
     for machine in machines:
         assert "/usr/local/bin/flotilla hides" in machine.sh("dpkg --install flotilla_*.deb 2>&1")
     serve(machines, "/usr/local/bin/flotilla")
@@ -140,7 +141,7 @@ def upgrade() -> None:
     machines = cluster("dpkg --install old.deb")
     with load([machine.address for machine in machines]):
         for machine in machines:
-            steps = documented("Upgrade and removal").replace("can-stop 1", f"can-stop {machine.number}")
+            steps = documented("Upgrade the package").replace("can-stop 1", f"can-stop {machine.number}")
             machine.sh("PATH=/mnt:$PATH\n" + steps.replace("10.77.0.1", machine.address))
     serve(machines, "/usr/bin/flotilla")
     machines[0].sh("flotilla cluster features finalize")

@@ -8,11 +8,23 @@ use std::process::Command;
 use harness::{Cluster, Options, binary, free_ports, repository};
 
 const WORKER: &str = "docs/worker.md";
-/// These pages share one cluster on separate machines, in this order.
-const ON_MACHINES: [&str; 6] =
-    ["docs/cluster.md", "docs/operations.md", "docs/runbook.md", BACKUP, "docs/security.md", PERMISSIONS];
-/// This page starts its dev cluster with a place for the archive, and a key.
+/// These pages run on the same four machines, in this order. The first page sets up a secure cluster, and its last
+/// section replaces that cluster with one without security. The other pages share the second cluster, which
+/// `enable-security.md` secures for the last page.
+const ON_MACHINES: [&str; 9] = [
+    "docs/cluster.md",
+    "docs/operations.md",
+    "docs/monitoring.md",
+    "docs/upgrades.md",
+    "docs/runbook.md",
+    BACKUP,
+    RESTORE,
+    "docs/enable-security.md",
+    "docs/security.md",
+];
+/// This page and `RESTORE` start their dev clusters with an archive location and an encryption key.
 const BACKUP: &str = "docs/backup.md";
+const RESTORE: &str = "docs/restore.md";
 /// This page starts its dev cluster with a secret.
 const PERMISSIONS: &str = "docs/permissions.md";
 /// This section runs on a dev cluster, even in a page of `ON_MACHINES`.
@@ -35,7 +47,7 @@ fn passes_on_a_new_cluster(script: &str, arguments: &[&str]) {
     let data = tempfile::tempdir().expect("a temporary folder");
     let settings: &[&str] = match arguments {
         [PERMISSIONS] => &["cluster.secret=the secret of the manual"],
-        [BACKUP] => archive_settings(data.path()),
+        [BACKUP | RESTORE] => archive_settings(data.path()),
         _ => &[],
     };
     let folder = Some(data.path().to_owned());

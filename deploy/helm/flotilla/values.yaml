@@ -1,4 +1,5 @@
-# Pod N is node N + 1. After adding nodes, run `flotilla rebalance apply`; before removing one, `flotilla node decommission`.
+# See docs/kubernetes.md. Pod N is node N + 1.
+# After you add nodes, run `flotilla rebalance apply`. Before you remove a node, run `flotilla node decommission`.
 replicas: 3
 
 image:
@@ -9,77 +10,86 @@ image:
   # For example [{ name: registry }].
   pullSecrets: []
 
-# An existing Secret with the key cluster.secret. Empty: the release's name. Optional keys: amqp.users (name:password,...) for
-# RabbitMQ's clients, admin.token for automation, and cluster.secret_accepted while the secret changes.
+# The name of an existing Secret with the key cluster.secret. Empty: the release's name. Optional keys: amqp.users
+# (name:password,...) for RabbitMQ clients, admin.token for automation, and cluster.secret_accepted while you rotate the
+# secret.
 secret: ""
 
-# true: the nodes require TLS and logins, and a new cluster has a CA and refuses what no rule allows: see docs/permissions.md.
-# false: the cluster is open until you close it: see docs/security.md. Close an existing one before you set this.
+# true: the nodes require TLS and authentication. A new cluster also creates a CA and enables authorization.
+# false: security is disabled until you enable it with commands.
+# On an existing cluster, follow docs/enable-security.md before you set this to true.
 secure: false
 
 redis:
-  # Serves clients of Redis Streams on port 6379: see docs/redis.md.
+  # Accepts Redis clients on port 6379. See docs/redis.md.
   enabled: false
 
 nats:
-  # Serves clients of NATS and JetStream on port 4222: see docs/nats.md.
+  # Accepts NATS and JetStream clients on port 4222. See docs/nats.md.
   enabled: false
 
 external:
-  # Serves Kafka's clients outside Kubernetes: each pod gets a Service, and a listener that advertises the pod's host below.
+  # Accepts Kafka clients from outside Kubernetes. Each pod gets a Service, and a listener that advertises the pod's
+  # external host.
   enabled: false
   # LoadBalancer or NodePort.
   type: LoadBalancer
-  # The names or IPv4 addresses that clients dial. Set one of the two: the hosts of pod 0, 1, 2 and so on,
+  # The host names or IPv4 addresses that clients connect to, for pods 0, 1, 2 and so on.
   hosts: []
-  # or a pattern, for example "kafka-{ordinal}.example.com". With NodePort, pods may share a host.
+  # Instead of hosts: a pattern, for example "kafka-{ordinal}.example.com". With NodePort, pods can share a host.
   hostPattern: ""
-  # The port of every load balancer, or the node port of pod 0, to which pod N adds N. Empty: 9092, or node port 30000.
+  # With LoadBalancer: the port of every load balancer. Empty: 9092.
+  # With NodePort: the node port of pod 0. Pod N uses this port plus N. Empty: 30000.
   # By default, Kubernetes allows node ports from 30000 to 32767.
   port: ""
-  # Of each Service. In their values, {ordinal} and {host} stand for those of the pod.
+  # Annotations for each Service. {ordinal} and {host} in their values are replaced with the pod's ordinal and host.
   annotations: {}
-  # The networks that a load balancer admits, for example [203.0.113.0/24]. Empty: all.
+  # The networks from which a load balancer accepts connections, for example [203.0.113.0/24]. Empty: all.
   sourceRanges: []
-  # true: exposes the nodes although `secure` is false. Whoever reaches an open cluster can read, write and delete everything.
+  # true: exposes the nodes although `secure` is false. Anyone who reaches a cluster without security can read, write
+  # and delete everything.
   insecure: false
 
 metrics:
-  # Serves /metrics without TLS and login, whatever the cluster requires. A scraper that follows the pods' annotations needs that.
+  # Serves /metrics without TLS or authentication, even on a secure cluster. Prometheus needs this if it discovers the
+  # pods by their annotations.
   public: false
 
 tls:
   # An existing Secret with tls.crt and tls.key, mounted at /etc/flotilla/tls. Empty: the cluster's CA signs the certificates.
   secretName: ""
-  # Names in the certificates of the cluster's CA beside those of the Services and pods, for example that of a load balancer.
+  # Additional host names for the certificates that the built-in CA signs, for example the name of a load balancer. The
+  # names of the Services and pods are always included.
   names: []
 
 archive:
-  # Where `flotilla archive on` keeps its copy of the cluster: s3://BUCKET/PREFIX. See docs/install.md.
+  # The location of the continuous backup, which `flotilla archive on` enables: s3://BUCKET/PREFIX.
+  # See docs/backup.md.
   to: ""
-  # For example https://s3.example.com. Empty: Amazon's.
+  # The URL of the object store, for example https://s3.example.com. Empty: Amazon S3.
   endpoint: ""
   region: ""
-  # An existing Secret, mounted at /etc/flotilla/archive. Its `key` encrypts the archive: keep a copy outside this cluster.
-  # Its `credentials` has the form of ~/.aws/credentials.
+  # An existing Secret, mounted at /etc/flotilla/archive. Its entry `key` is the encryption key. Store a copy of the key
+  # outside this cluster. Its entry `credentials` has the format of ~/.aws/credentials.
   secretName: ""
-  # true: the nodes use the cloud's role of their service account or machine, and the Secret needs no `credentials`.
+  # true: the nodes use the IAM role of their service account or machine, and the Secret needs no `credentials`.
   role: false
 
 # An existing ServiceAccount for the pods, such as one that is bound to a role. Empty: the namespace's default.
 serviceAccountName: ""
 
-# Further settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
-# They become arguments, which others can see: put secrets into the Secret.
+# Node settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
+# They become command-line arguments, which other users can see. Put secrets into the Secret instead.
 settings: {}
 
-# Names of the admin port beside those of the Services and pods, for example that of an Ingress.
+# Additional host names that the admin port accepts, for example the name of an Ingress. The names of the Services and
+# pods are always accepted.
 adminHosts: []
 
-# How long a pod that is told to stop waits until the cluster can spare it. Afterwards it stops anyway. 0: no wait.
+# How long a terminating pod waits until it is safe to stop. After this time, the pod stops anyway. 0: do not wait.
 stopWaitSeconds: 1800
 
-# An upgrade cannot change these for existing volumes; its notes say what to do.
+# An upgrade cannot change these values for existing volumes. The notes that Helm prints say what to do.
 storage:
   size: 20Gi
   # Empty: the default class.
@@ -93,13 +103,15 @@ antiAffinity: true
 nodeSelector: {}
 tolerations: []
 
-# A node's rack, across which replicas are spread. Set one of the two, or neither.
-# The label of the pod that holds its rack, for example topology.kubernetes.io/zone where Kubernetes copies that to pods.
+# Rack awareness: replicas are spread across racks. Set at most one of rackLabel and racks.
+# The pod label that contains the rack, for example topology.kubernetes.io/zone if Kubernetes copies it to pods.
 rackLabel: ""
-# Or the racks of pod 0, 1, 2 and so on, in turns, for example [a, b, c]. This moves no pod: name where their volumes are.
+# The racks of pods 0, 1, 2 and so on, for example [a, b, c]. The list repeats for further pods. It does not affect
+# scheduling, so enter the zones of the pods' volumes.
 racks: []
 
-# Who may connect, as peers of a NetworkPolicy: by default the pods of this namespace. Add your Prometheus. Empty: anyone.
+# The NetworkPolicy peers that can connect. The default is all pods in this namespace. Add your Prometheus.
+# Empty: anyone can connect.
 clients:
   - podSelector: {}
 

@@ -8,7 +8,7 @@ spec:
   selector:
     matchLabels: {{ include "flotilla.labels" . }}
 ---
-# The Kafka and admin ports admit anybody until the cluster requires logins.
+# The Kafka and admin ports accept any client until the cluster requires authentication.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Clients start here, at any ready node.
+# The address for clients. It leads to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,7 +33,7 @@ spec:
 {{- $host := splitList ":" $address | first }}
 {{- $port := splitList ":" $address | last }}
 ---
-# Kafka's clients outside Kubernetes reach one pod here. The cluster tells them which, so readiness does not count.
+# External Kafka clients reach one pod here. The cluster's metadata selects the pod, so readiness is ignored.
 apiVersion: v1
 kind: Service
 metadata:

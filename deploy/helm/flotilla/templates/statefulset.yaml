@@ -147,7 +147,8 @@ spec:
           livenessProbe: { httpGet: { path: /livez, port: admin }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6, terminationGracePeriodSeconds: 30 }
           readinessProbe: { httpGet: { path: /readyz, port: admin }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3 }
           {{- if and (eq $founders 3) (ne $stopWait "0") }}
-          # Waits until the cluster can spare this node. SIGTERM then drains it; unlike `node drain`, that ends with the process.
+          # Waits until this node can stop safely. SIGTERM then drains the node. Unlike `node drain`, this drain does
+          # not persist after a restart.
           # `flotilla` finds the node token.
           lifecycle:
             preStop:
