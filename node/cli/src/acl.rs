@@ -20,50 +20,53 @@ use super::{delete, get, post, segment};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// List the ACLs, for topics and groups, and the grants, for queues and exchanges
+    /// List the ACLs (for topics and groups) and the grants (virtual host permissions, for queues and exchanges)
     #[command(after_help = "Examples:\n  flotilla acl ls\n  flotilla acl ls billing")]
     Ls {
-        /// Only the rules that count for this user
+        /// List only the ACLs and grants that apply to this user
         name: Option<String>,
     },
-    /// Allow a user operations on topics, groups, transactional ids, the streams of a virtual host, or the cluster
+    /// Add ACLs that allow operations on topics, groups, transactional ids, a virtual host's streams, or the cluster
     #[command(after_help = "Examples:
   flotilla acl allow shop write --topic orders
   flotilla acl allow billing read --topic orders --group billing
   flotilla acl allow team create,read,write --topic team. --prefix
   flotilla acl allow shop all --streams-of shop")]
     Allow(Rule),
-    /// Refuse a user operations, whatever else allows them; on a queue's topic this refuses the queue too
+    /// Add ACLs that deny operations, even if another ACL or a grant allows them. Denying a queue's topic also denies
+    /// the queue
     #[command(after_help = "Examples:\n  flotilla acl deny '*' read --topic salaries")]
     Deny(Rule),
-    /// Remove ACLs, and end what only they allowed
+    /// Remove ACLs. Connected clients lose the access that only these ACLs allowed
     #[command(after_help = "Examples:
   flotilla acl rm shop write --topic orders
   flotilla acl rm '*' read --topic salaries --deny")]
     Rm {
         #[command(flatten)]
         rule: Rule,
-        /// The ACLs are ones that deny
+        /// Remove deny ACLs instead of allow ACLs
         #[arg(long)]
         deny: bool,
     },
-    /// Say whether a closed cluster allows something, and which rule decides; exits with 1 if it is refused
+    /// Check whether a user may perform an operation when authorization is enabled, and show which ACL, grant or role
+    /// decides. Exit with code 1 if the operation is denied
     #[command(after_help = "Examples:
   flotilla acl check billing read --topic orders
   flotilla acl check billing read --queue invoices --vhost shop")]
     Check(Question),
-    /// List what clients have asked for and a closed cluster refuses, with the commands that allow it
+    /// List the permissions that clients have needed and do not have, with the commands that add them
     #[command(after_help = "Examples:\n  flotilla acl missing")]
     Missing,
-    /// Show or set what becomes of requests that no rule allows: served, served and listed, or refused
+    /// Show or set the authorization mode, which decides what happens to requests that no ACL or grant allows
     #[command(
         after_help = "Examples:\n  flotilla acl mode watch\n  flotilla acl mode closed\n  flotilla acl mode open"
     )]
     Mode {
-        /// The new mode; closed also requires logins
+        /// New mode. `open` disables authorization. `watch` allows unauthorized requests and lists them in `acl
+        /// missing`. `closed` denies them, and also requires authentication
         #[arg(value_parser = ["open", "watch", "closed"])]
         mode: Option<String>,
-        /// Close although clients would be refused
+        /// Enable authorization even if clients would be denied access
         #[arg(long, requires = "mode")]
         force: bool,
     },
@@ -79,25 +82,25 @@ pub struct Rule {
     /// Operations, comma-separated
     #[arg(required = true, num_args = 1, value_delimiter = ',', value_parser = operations(|one| one.kafka().is_some()))]
     operations: Vec<Operation>,
-    /// A topic, or * for every topic
+    /// Topic name, or * for every topic
     #[arg(long)]
     topic: Vec<String>,
-    /// A consumer group, or * for every group
+    /// Consumer group id, or * for every group
     #[arg(long)]
     group: Vec<String>,
-    /// A transactional id of Kafka's producers, or * for every id
+    /// Transactional id of a Kafka producer, or * for every id
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Every stream, bucket and Redis key of this virtual host, with its consumers; also those that are created later
+    /// Apply to all current and future streams, buckets and Redis keys of this virtual host, and to their consumers
     #[arg(long, value_name = "VHOST", conflicts_with = "prefix")]
     streams_of: Vec<String>,
-    /// The cluster; whoever may alter it may also change users and rules
+    /// Apply to the cluster. A user who may alter the cluster may also change users and permissions
     #[arg(long)]
     cluster: bool,
-    /// Every topic, group or transactional id whose name begins like this
+    /// Treat the topic, group or transactional id as a prefix, and match every name that starts with it
     #[arg(long, conflicts_with = "cluster")]
     prefix: bool,
-    /// Only for clients at this IP address
+    /// Apply only to clients at this IP address
     #[arg(long)]
     host: Option<String>,
 }
@@ -108,34 +111,35 @@ pub struct Rule {
 pub struct Question {
     /// User name
     name: String,
-    /// The operation; queues and exchanges have configure, write and read
+    /// Operation to check. For queues and exchanges, use configure, write or read
     #[arg(value_parser = operations(|one| one != Operation::All))]
     operation: Operation,
-    /// A topic, or any other log as the clients of Redis and NATS name it
+    /// Topic name, or the name that Redis and NATS clients use for a stream or another log
     #[arg(long)]
     topic: Option<String>,
-    /// A consumer group
+    /// Consumer group id
     #[arg(long)]
     group: Option<String>,
-    /// A transactional id of Kafka's producers
+    /// Transactional id of a Kafka producer
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// The cluster
+    /// Check an operation on the cluster
     #[arg(long)]
     cluster: bool,
-    /// A queue, or any other log through AMQP: configure deletes it, write binds it, read consumes it
+    /// Name of a queue, or of another log used through AMQP. Deleting needs configure, binding needs write, and
+    /// consuming needs read
     #[arg(long)]
     queue: Option<String>,
-    /// An exchange; the default one is amq.default
+    /// Exchange name. The default exchange is called amq.default
     #[arg(long)]
     exchange: Option<String>,
-    /// A routing key of that exchange; with write, the logs that it leads to count too
+    /// Routing key for --exchange. With write, also check the queues and other logs that the key routes to
     #[arg(long, requires = "exchange")]
     key: Option<String>,
-    /// The virtual host of the queue, the exchange or the stream
+    /// Virtual host of the queue, exchange or stream
     #[arg(long, default_value = "/")]
     vhost: String,
-    /// The client's IP address; without it, only the ACLs for every host count
+    /// IP address of the client. If omitted, only the ACLs that apply to every host are checked
     #[arg(long)]
     host: Option<IpAddr>,
 }

@@ -30,49 +30,50 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Begin to archive to the nodes' archive.to, or change the schedule
+    /// Enable continuous backup to the location in the nodes' archive.to setting, or change the schedule
     #[command(after_help = "Examples:\n  flotilla archive on\n  flotilla archive on --every 30s --keep 30d")]
     On {
-        /// Interval between two points, 10s or more [default: as it is, or 1m]
+        /// Interval between recovery points, at least 10s [default: the previous value, or 1m]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         every: Option<Duration>,
-        /// How far back the points reach; older ones are deleted [default: as it is, or 7d]
+        /// How long to keep recovery points [default: the previous value, or 7d]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         keep: Option<Duration>,
     },
-    /// Show the schedule, the archiver, the age of the archive, and what is wrong
+    /// Show the archive's schedule, its age, the node that uploads it, and any problems
     #[command(after_help = "Examples:\n  flotilla archive status")]
     Status,
-    /// List the generations of a place, and its newest points; needs no cluster
+    /// List the newest recovery points and the generations of an archive. A generation is a full backup and the
+    /// recovery points that build on it. Works without a running cluster
     #[command(after_help = "Examples:
   flotilla archive ls /srv/archive
   flotilla archive ls s3://bucket/prod --config node.toml --at 2h")]
     Ls {
         #[command(flatten)]
         place: Place,
-        /// List the points around this time, such as 2h or 2026-01-31T12:00:00Z
+        /// List the recovery points around this time, such as 2h (ago) or 2026-01-31T12:00:00Z
         #[arg(long, value_name = "TIME", value_parser = times::moment)]
         at: Option<i64>,
-        /// List every point, as JSON always does
+        /// List all recovery points. JSON output always includes all of them
         #[arg(long)]
         all: bool,
     },
-    /// Make a backup of one point, for `flotilla restore`; needs no cluster
+    /// Download a recovery point as a backup for `flotilla restore`. Works without a running cluster
     #[command(after_help = "Examples:
   flotilla archive fetch /srv/archive monday --key-file archive.key
   flotilla archive fetch /srv/archive lost --at 2h --topic orders")]
     Fetch {
         #[command(flatten)]
         place: Place,
-        /// A new or empty folder
+        /// Directory to write the backup to. It must be new or empty
         folder: PathBuf,
         #[command(flatten)]
         choice: point::Choice,
-        /// Fetch only what `flotilla restore --topic NAME` needs
+        /// Download only the data that `flotilla restore --topic NAME` needs
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
     },
-    /// Read one point and all that it builds on, and check them; needs no cluster
+    /// Read and verify a recovery point and all the data that it depends on. Works without a running cluster
     #[command(after_help = "Examples:
   flotilla archive verify /srv/archive --key-file archive.key
   flotilla archive verify s3://bucket/prod --config node.toml --at 2h")]
@@ -82,10 +83,11 @@ pub enum Verb {
         #[command(flatten)]
         choice: point::Choice,
     },
-    /// Wait until the archive has all that is acknowledged; exits with 3 if the point is partial
+    /// Request a recovery point, and wait until the archive contains all acknowledged writes. Exit with code 3 if the
+    /// recovery point is incomplete
     #[command(after_help = "Examples:\n  flotilla archive now")]
     Now,
-    /// Stop archiving; what is stored stays, and is not pruned
+    /// Disable continuous backup. Existing recovery points are kept and do not expire
     #[command(after_help = "Examples:\n  flotilla archive off")]
     Off,
 }

@@ -24,9 +24,9 @@ const PARTIAL_HINT: &str = "--partial backs up all that can be had, and names wh
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// A new or empty folder
+    /// Directory to write the backup to. It must be new or empty
     folder: PathBuf,
-    /// Leave out what cannot be had, name it, and exit with 3 if there is any
+    /// Skip unavailable data and list it. Exit with code 3 if the backup is incomplete
     #[arg(long)]
     partial: bool,
     #[command(flatten)]

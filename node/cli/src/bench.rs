@@ -51,16 +51,16 @@ enum Verb {
     /// Measure produce throughput and latency, at full speed or at a fixed rate
     #[command(after_help = "Examples:\n  flotilla bench produce --dev --seconds 10 --batch 16KiB")]
     Produce(Load),
-    /// Write for some seconds, then read it all from the start
+    /// Measure consume throughput: write records for some seconds, then read them all from the start
     #[command(after_help = "Examples:\n  flotilla bench consume --dev --record-size 100B")]
     Consume(Load),
     /// Measure end-to-end latency at a fixed rate, from the intended send time to the consumer
     #[command(after_help = "Examples:\n  flotilla bench e2e --dev --rate 1000")]
     E2e(Load),
-    /// Measure the cost of idle partitions
+    /// Measure the resources that idle partitions use
     #[command(after_help = "Examples:\n  flotilla bench idle --dev --topics 10 --partitions 100")]
     Idle(Load),
-    /// Repeatedly kill the node that leads the most partitions, and time their recovery
+    /// Measure failover time by repeatedly killing the node that leads the most partitions
     #[command(after_help = "Examples:\n  flotilla bench failover --dev")]
     Failover(failover::Options),
     /// Measure producer latency while a fourth node joins and replicas are rebalanced
@@ -69,7 +69,7 @@ enum Verb {
     /// Measure producer latency while consumers read a backlog
     #[command(after_help = "Examples:\n  flotilla bench catch-up --dev --rate 10000")]
     CatchUp(Load),
-    /// Append and sync, again and again
+    /// Measure a disk by repeatedly appending to a file and syncing it
     #[command(hide = true)]
     Disk(disk::Disk),
 }

@@ -18,12 +18,13 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Validate configuration files, ignoring the environment; several are also compared as nodes of one cluster
+    /// Validate configuration files, ignoring environment variables. With several files, also check that their nodes
+    /// can form one cluster
     #[command(after_help = "Examples:
   flotilla check config node.toml
   flotilla check config node1.toml node2.toml node3.toml")]
     Config {
-        /// One file, or one for each node
+        /// One configuration file, or one file for each node
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },

@@ -21,17 +21,18 @@ pub enum Verb {
     /// Show the cluster id, controller and nodes
     #[command(after_help = "Examples:\n  flotilla cluster info")]
     Info,
-    /// Check that every partition keeps an in-sync majority without a node; if not, list them and exit with code 1
+    /// Check whether a node can be stopped safely. If partitions would lose their majority of in-sync replicas, list
+    /// them and exit with code 1
     #[command(after_help = "Examples:\n  flotilla cluster can-stop 2 --wait --timeout 10m")]
     CanStop(can_stop::Options),
-    /// Check majority, leaders, disks, links and nodes, and say what to do; exit code 1 if there is a problem
+    /// Check quorum, leaders, disks, network links and nodes, and suggest fixes. Exit with code 1 if there is a problem
     #[command(alias = "status")]
     #[command(after_help = "Examples:\n  flotilla cluster health --wait --timeout 2m")]
     Health {
         /// Wait until the cluster is healthy
         #[arg(long, short)]
         wait: bool,
-        /// How long to wait
+        /// Maximum time to wait
         #[arg(long, default_value = "60s", value_parser = parse_duration)]
         timeout: Duration,
     },
@@ -45,10 +46,11 @@ pub enum Verb {
         #[command(subcommand)]
         verb: features::Verb,
     },
-    /// Show or set whether new queues of the type stream are streams; existing ones stay what they are
+    /// Show or set whether declaring a queue with x-queue-type=stream creates a RabbitMQ stream. Existing queues and
+    /// streams do not change
     #[command(after_help = "Examples:\n  flotilla cluster streams\n  flotilla cluster streams on")]
     Streams {
-        /// The new state
+        /// New state. If omitted, the current state is shown
         state: Option<streams::State>,
     },
 }

@@ -20,17 +20,17 @@ pub enum Verb {
     /// List the connections of all nodes and protocols, with user, name and traffic
     #[command(after_help = "Examples:\n  flotilla connection ls\n  flotilla connection ls --all -o json")]
     Ls {
-        /// List all protocols in JSON too, which otherwise has only AMQP's connections
+        /// Include all protocols in JSON output, which by default lists only AMQP connections
         #[arg(long)]
         all: bool,
     },
-    /// Show the users and the connections that move the most bytes per second
+    /// Show the users and connections that transfer the most bytes per second
     #[command(after_help = "Examples:\n  flotilla connection top")]
     Top,
-    /// Close a connection; its client may connect again
+    /// Close a connection. The client can reconnect
     #[command(after_help = "Examples:\n  flotilla connection close 10.0.0.7:51234")]
     Close {
-        /// The client's address as `ls` shows it under FROM, or the connection's name in JSON
+        /// Client address from the FROM column of `connection ls`, or the connection name from its JSON output
         connection: String,
     },
 }

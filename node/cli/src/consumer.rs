@@ -18,7 +18,7 @@ pub struct Options {
     admin: Admin,
     #[command(flatten)]
     output: Output,
-    /// Only this virtual host
+    /// List only the consumers in this virtual host
     #[arg(long, global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
@@ -27,10 +27,10 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List groups, queues and named cursors with what waits for each, the largest backlog first
+    /// List groups, queues and named cursors with their backlogs, largest first
     #[command(after_help = "Examples:\n  flotilla consumer ls\n  flotilla consumer ls orders")]
     Ls {
-        /// Only the consumers of this stream, queue or topic
+        /// List only the consumers of this stream, queue or topic
         log: Option<String>,
     },
 }

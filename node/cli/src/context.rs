@@ -42,10 +42,10 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List contexts; a star marks the current one
+    /// List contexts. An asterisk marks the current context
     #[command(after_help = "Examples:\n  flotilla context ls")]
     Ls,
-    /// Add a context, or replace it; it keeps the options of the login, and FLOTILLA_PASSWORD
+    /// Add or replace a context. The context also stores the TLS and authentication options, and FLOTILLA_PASSWORD
     #[command(
         after_help = "Examples:\n  flotilla context add prod --bootstrap node1:9092,node2:9092 --admin node1:9640\n  flotilla context add prod -b n1:9092 --admin n1:9640 --ca ca.pem --user ann"
     )]
@@ -55,7 +55,7 @@ enum Verb {
         /// Kafka addresses, comma-separated
         #[arg(long, short)]
         bootstrap: String,
-        /// Admin (HTTP) addresses, comma-separated; the other nodes are discovered through them
+        /// Admin API addresses, comma-separated. The other nodes are discovered through these addresses
         #[arg(long)]
         admin: String,
         #[command(flatten)]

@@ -33,13 +33,13 @@ pub struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List named cursors with their counts and lag
+    /// List named cursors with their message counts and lag
     #[command(after_help = "Examples:\n  flotilla cursor ls\n  flotilla cursor ls orders")]
     Ls {
-        /// Only the cursors of this stream, queue or topic
+        /// List only the cursors of this stream, queue or topic
         stream: Option<String>,
     },
-    /// Show a cursor's counts, lag, rules and consumers
+    /// Show a cursor's message counts, lag, settings (rules) and consumers
     #[command(after_help = "Examples:\n  flotilla cursor describe orders billing")]
     Describe(Which),
     /// Show unread, pending and dead messages without consuming them
@@ -47,7 +47,7 @@ enum Verb {
     Peek {
         #[command(flatten)]
         which: Which,
-        /// The first offset
+        /// Offset to start from
         #[arg(long, default_value_t = 0)]
         from: i64,
         /// Number of messages to show
@@ -61,47 +61,49 @@ enum Verb {
     Create {
         #[command(flatten)]
         which: Which,
-        /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+        /// Start position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix
+        /// time
         #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
         #[arg(default_value = "earliest")]
         from: Whence,
     },
-    /// Set or unset rules of a cursor
+    /// Change a cursor's settings (rules)
     #[command(after_help = "Examples:
   flotilla cursor set orders billing delivery.limit=5 dead.letter.topic=failed
   flotilla cursor set orders billing pins=true delivery.limit=")]
     Set {
         #[command(flatten)]
         which: Which,
-        /// dead.letter.topic, delivery.limit, ordered.by or pins; an empty value unsets the rule
+        /// Settings to change: dead.letter.topic, delivery.limit, ordered.by or pins. An empty value removes the
+        /// setting
         #[arg(required = true, value_name = "RULE=VALUE", value_parser = argument)]
         rules: Vec<(String, String)>,
     },
-    /// Rewind or skip a cursor to an offset or a time
+    /// Move a cursor backward or forward to an offset or a time
     #[command(alias = "reset", after_help = "Examples:\n  flotilla cursor seek orders billing --to 2h --dry-run")]
     Seek {
         #[command(flatten)]
         which: Which,
-        /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+        /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
         #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
         to: Whence,
         /// Show the result without moving the cursor
         #[arg(long)]
         dry_run: bool,
     },
-    /// Make a cursor's dead messages unread again, for this cursor alone
+    /// Mark a cursor's dead messages as unread, so that they are delivered again. Other cursors are not affected
     #[command(after_help = "Examples:\n  flotilla cursor redrive orders billing --limit 500")]
     Redrive {
         #[command(flatten)]
         which: Which,
-        /// Maximum number of messages
+        /// Maximum number of messages to redrive
         #[arg(long, default_value_t = 1_000)]
         limit: u64,
         /// Show the result without changing anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Delete a cursor with its consumers and pending messages; records stay
+    /// Delete a cursor, its consumers and its list of pending messages. The records stay in the log
     #[command(after_help = "Examples:\n  flotilla cursor rm orders billing")]
     Rm {
         #[command(flatten)]
@@ -114,13 +116,13 @@ enum Verb {
 
 #[derive(Clone, Debug, Args)]
 struct Which {
-    /// Stream, queue or topic
+    /// Name of the stream, queue or topic
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     stream: String,
     /// Cursor name
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// Partition, if the topic has several; without one, peek and redrive take all of a share group
+    /// Partition number, if the topic has several. If omitted for a share group, peek and redrive use all partitions
     #[arg(long, short)]
     partition: Option<i32>,
 }

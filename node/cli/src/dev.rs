@@ -41,37 +41,40 @@ const PORT_STEP: u16 = 10;
 
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Number of nodes, each in its own process [default: as many as the data folder has, else 3]
+    /// Number of nodes, each in its own process [default: the number in the data directory, or 3]
     #[arg(long, short = 'n', value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u16>,
-    /// Folder for the data, kept from run to run
+    /// Data directory, which is kept between runs
     #[arg(long, default_value = "flotilla-dev", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// Use a temporary data folder, removed on exit
+    /// Use a temporary data directory that is deleted on exit
     #[arg(long)]
     pub ephemeral: bool,
-    /// Kafka port of node 1; the other nodes use the following ports
+    /// Kafka port of node 1. Each further node uses the next port number
     #[arg(long, default_value_t = KAFKA_PORT)]
     pub kafka_port: u16,
     /// AMQP port of node 1
     #[arg(long, default_value_t = AMQP_PORT)]
     pub amqp_port: u16,
-    /// Redis port of node 1 [default: 6379 or a free one in the live view with the default ports, else none]
+    /// Redis port of node 1. If the live view is shown and no port is changed, the default is 6379 or another free
+    /// port. Otherwise, Redis is disabled by default
     #[arg(long)]
     pub redis_port: Option<u16>,
-    /// NATS port of node 1 [default: 4222 or a free one in the live view with the default ports, else none]
+    /// NATS port of node 1. If the live view is shown and no port is changed, the default is 4222 or another free port.
+    /// Otherwise, NATS is disabled by default
     #[arg(long)]
     pub nats_port: Option<u16>,
-    /// HTTP port of node 1
+    /// HTTP port of node 1, for the admin API and the web console
     #[arg(long, default_value_t = ADMIN_PORT)]
     pub admin_port: u16,
-    /// Peer port of node 1
+    /// Port of node 1 for connections between nodes
     #[arg(long, default_value_t = PEER_PORT)]
     pub peer_port: u16,
-    /// Events as JSON lines instead of the live view; commands `kill ID`, `restart ID`, `stop` on standard input
+    /// Print events as JSON lines instead of showing the live view, and read the commands `kill ID`, `restart ID` and
+    /// `stop` from standard input
     #[arg(long)]
     pub plain: bool,
-    /// A setting for every node
+    /// Apply this setting to every node
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
 }

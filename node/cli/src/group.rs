@@ -44,19 +44,19 @@ enum Verb {
         /// Group id
         group: String,
     },
-    /// Show a group's configs, also before the group exists
+    /// Show a group's configs. The group does not have to exist yet
     #[command(after_help = "Examples:\n  flotilla group configs mailers")]
     Configs {
         /// Group id
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         group: String,
     },
-    /// Change a group's configs, also before the group exists
+    /// Change a group's configs. The group does not have to exist yet
     #[command(after_help = "Examples:
   flotilla group alter mailers --set share.auto.offset.reset=earliest
   flotilla group alter mailers --unset share.record.lock.duration.ms")]
     Alter(Alter),
-    /// Reset the committed offsets of a group without members
+    /// Reset a group's committed offsets. The group must have no members
     #[command(
         alias = "seek",
         after_help = "Examples:
@@ -68,15 +68,15 @@ enum Verb {
     /// Trigger a rebalance of a group
     #[command(after_help = "Examples:\n  flotilla group rebalance readers --watch")]
     Rebalance(Rebalance),
-    /// Remove a member from a group; its partitions are reassigned
+    /// Remove a member from a group and reassign its partitions
     #[command(after_help = "Examples:\n  flotilla group remove readers rdkafka-2239475")]
     Remove {
         /// Group id
         group: String,
-        /// Member id, as `describe -o json` gives it
+        /// Member id, as shown by `group describe -o json`
         member: String,
     },
-    /// Delete groups without members, and their committed offsets
+    /// Delete groups and their committed offsets. The groups must have no members
     #[command(after_help = "Examples:\n  flotilla group rm readers")]
     Rm {
         /// Group ids
@@ -90,7 +90,7 @@ struct Alter {
     /// Group id
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: String,
-    /// Set a group config; times may have units
+    /// Set a group config. Durations can have units, such as 30s
     #[arg(long, short = 'c', alias = "config", value_name = "KEY=VALUE", value_parser = argument)]
     set: Vec<(String, String)>,
     /// Reset a group config to its default
@@ -102,13 +102,13 @@ struct Alter {
 struct Reset {
     /// Group id
     group: String,
-    /// Topic
+    /// Topic name
     #[arg(long, short)]
     topic: String,
-    /// Only these partitions
+    /// Reset only these partitions, comma-separated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
     #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     to: Whence,
     /// Show the new offsets without committing them
@@ -120,7 +120,7 @@ struct Reset {
 struct Rebalance {
     /// Group id
     group: String,
-    /// Only show the group's state
+    /// Show the group's state without triggering a rebalance
     #[arg(long)]
     dry_run: bool,
     /// Wait until the group is stable

@@ -11,7 +11,7 @@ use super::{post, segment};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Transfer a partition's leadership; clients follow automatically
+    /// Transfer a partition's leadership. Clients switch to the new leader automatically
     #[command(after_help = "Examples:\n  flotilla leader transfer orders 0 --to 2")]
     Transfer {
         /// Topic name

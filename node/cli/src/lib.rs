@@ -54,7 +54,7 @@ pub use http::{Response, delete, get, post, segment};
 use output::Format;
 pub use output::Output;
 
-/// Flotilla: one log, every client. A distributed queue cluster in one binary.
+/// Flotilla is a distributed queue cluster in one binary, for Kafka, RabbitMQ, Redis and NATS clients.
 #[derive(Debug, Parser)]
 #[command(name = "flotilla", version, propagate_version = true, max_term_width = 120)]
 pub struct Cli {
@@ -64,7 +64,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a cluster of real processes on this machine
+    /// Start a development cluster on this machine, with one process per node
     #[command(after_help = "Examples:
   flotilla dev
   flotilla dev --nodes 1 --ephemeral
@@ -75,9 +75,9 @@ enum Command {
   flotilla server --config /etc/flotilla/node.toml
   flotilla server --set log.level=debug --print-config")]
     Server(server::Options),
-    /// Topics: ls, create, describe, alter, rm, produce, consume
+    /// Topics: ls, create, describe, alter, raise-replicas, rm, produce, consume
     Topic(topic::Options),
-    /// Queues: ls, describe, declare, bind, unbind, peek, purge, redrive, seek, delete
+    /// Queues and streams: ls, describe, declare, bind, unbind, peek, purge, trim, redrive, seek, delete
     Queue(queue::Options),
     /// Exchanges: ls, declare, bind, unbind, delete
     Exchange(queue::exchange::Options),
@@ -89,13 +89,13 @@ enum Command {
     Connection(Noun<connection::Verb>),
     /// Consumers of all protocols: ls
     Consumer(consumer::Options),
-    /// Consumer groups: ls, describe, configs, alter, reset, rebalance, remove, rm
+    /// Kafka consumer groups and share groups: ls, describe, configs, alter, reset, rebalance, remove, rm
     Group(group::Options),
-    /// Named cursors of streams and topics: ls, describe, peek, create, set, seek, redrive, rm
+    /// Named cursors (Redis groups, JetStream consumers): ls, describe, peek, create, set, seek, redrive, rm
     Cursor(cursor::Options),
-    /// Kafka's transactions: ls, describe, abort
+    /// Kafka transactions: ls, describe, abort
     Transaction(Noun<transaction::Verb>),
-    /// The cluster as a whole: info, health, can-stop, config, features
+    /// Cluster status and settings: info, health, can-stop, config, features, streams
     Cluster(Noun<cluster::Verb>),
     /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
     Node(Noun<node::Verb>),
@@ -109,24 +109,24 @@ enum Command {
     Operation(Noun<operation::Verb>),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(Noun<raft::Verb>),
-    /// Users: ls, add, passwd, role, grant, revoke, adopt, rm
+    /// Users: ls, add, passwd, disconnect, role, grant, revoke, adopt, rm
     User(Noun<user::Verb>),
-    /// Who may do what: ls, allow, deny, rm, check, missing, mode
+    /// Authorization and ACLs: ls, allow, deny, rm, check, missing, mode
     Acl(Noun<acl::Verb>),
-    /// Rates and limits of clients: ls, set, rm
+    /// Rate limits and other client quotas: ls, set, rm
     Quota(Noun<quota::Verb>),
-    /// Encryption for clients: status, init, ca, rotate, require
+    /// TLS encryption of client connections: status, init, ca, rotate, require
     Tls(Noun<security::TlsVerb>),
-    /// Whether clients must log in: status, require
+    /// Client authentication: status, require
     Login(Noun<security::LoginVerb>),
-    /// A continuous backup in a folder or a bucket: on, off, status, now, ls, verify, fetch
+    /// Continuous backup to a directory or S3: on, off, status, now, ls, verify, fetch
     Archive(Noun<archive::Verb>),
-    /// Back up a running cluster into a folder
+    /// Back up a running cluster to a directory
     #[command(after_help = "Examples:
   flotilla backup backups/monday
   flotilla backup backups/outage --partial")]
     Backup(backup::Options),
-    /// Restore a backup into the data folders of a new cluster, or one topic into a running cluster
+    /// Restore a backup into the data directories of a new cluster, or one topic into a running cluster
     #[command(after_help = "Examples:
   flotilla restore backups/monday restored
   flotilla restore backups/monday --dry-run
@@ -135,11 +135,11 @@ enum Command {
     Restore(restore::Options),
     /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
-    /// Saved cluster addresses: ls, add, use, rm
+    /// Saved cluster addresses and credentials: ls, add, use, rm
     Context(context::Options),
     /// Check configuration files
     Check(check::Options),
-    /// Print a completion script
+    /// Print a shell completion script
     #[command(after_help = "Examples:
   flotilla completion bash > ~/.local/share/bash-completion/completions/flotilla
   flotilla completion fish > ~/.config/fish/completions/flotilla.fish")]
@@ -147,7 +147,7 @@ enum Command {
         /// Shell to print the script for
         shell: clap_complete::Shell,
     },
-    /// Write a manual page for each command into an existing folder
+    /// Write a man page for each command to an existing directory
     #[command(hide = true)]
     Manual { folder: PathBuf },
 }
@@ -155,7 +155,7 @@ enum Command {
 /// How to reach a node's HTTP listener.
 #[derive(Clone, Debug, Args)]
 pub struct Admin {
-    /// Admin (HTTP) addresses, comma-separated; the first ready node is used
+    /// Admin API addresses, comma-separated. The first node that is ready is used
     #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
     pub admin: String,
 }

@@ -25,25 +25,25 @@ pub enum Verb {
         /// Node id [default: all nodes]
         node: Option<u32>,
     },
-    /// Move all leaderships off a node before stopping it; refused if a partition would lose its majority
+    /// Move all partition leadership off a node before you stop it. Fails if a partition would lose its quorum
     #[command(after_help = "Examples:\n  flotilla node drain 2 --watch")]
     Drain(Taking),
-    /// Let a drained node lead again, and return its leaderships
+    /// Allow a drained node to lead partitions again, and move their leadership back to it
     #[command(after_help = "Examples:\n  flotilla node undrain 2")]
     Undrain {
         /// Node id
         node: u32,
     },
-    /// Move all replicas off a node before removing it; refused if a replica has nowhere to go
+    /// Move all replicas off a node before you remove it. Fails if no other node can take one of the replicas
     #[command(after_help = "Examples:\n  flotilla node decommission 4 --dry-run")]
     Decommission(Taking),
-    /// Let a decommissioned node hold replicas again
+    /// Allow a decommissioned node to store replicas again
     #[command(after_help = "Examples:\n  flotilla node recommission 4")]
     Recommission {
         /// Node id
         node: u32,
     },
-    /// Remove a dead, decommissioned node from the cluster; its data folder cannot rejoin
+    /// Remove a decommissioned, stopped node from the cluster. Its data directory cannot be used to rejoin
     #[command(after_help = "Examples:\n  flotilla node rm 4")]
     Rm {
         /// Node id
@@ -59,10 +59,10 @@ pub enum Verb {
 pub struct Taking {
     /// Node id
     node: u32,
-    /// Only check, and show what would be done
+    /// Validate and show the plan without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Go on although partitions would stop, or lose a replica or a rack, and list them
+    /// Continue even if partitions would become unavailable, lose a replica or span fewer racks, and list them
     #[arg(long)]
     force: bool,
     /// Show progress until the operation ends

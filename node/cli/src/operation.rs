@@ -20,7 +20,7 @@ const BAR: &str = "{prefix} [{bar:12}] {pos}/{len} {elapsed}  {wide_msg}";
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// List running and recent operations, and reassignments started by Kafka's tools
+    /// List running and recent operations, and reassignments started by Kafka tools
     #[command(after_help = "Examples:\n  flotilla operation ls")]
     Ls,
     /// Show an operation with its partition moves
@@ -29,14 +29,14 @@ pub enum Verb {
         /// Operation id
         id: u64,
     },
-    /// Show progress until an operation ends; exit code 1 unless it finishes successfully
+    /// Show progress until an operation ends. Exit with code 1 if the operation does not succeed
     #[command(alias = "wait")]
     #[command(after_help = "Examples:\n  flotilla operation watch 3")]
     Watch {
         /// Operation id
         id: u64,
     },
-    /// Pause an operation: it starts no new moves
+    /// Pause an operation, so that it starts no new partition moves
     #[command(after_help = "Examples:\n  flotilla operation pause 3")]
     Pause {
         /// Operation id
@@ -48,7 +48,7 @@ pub enum Verb {
         /// Operation id
         id: u64,
     },
-    /// Cancel an operation; moves that are still copying are rolled back
+    /// Cancel an operation. Partition moves that are still copying data are rolled back
     #[command(after_help = "Examples:\n  flotilla operation cancel 3")]
     Cancel {
         /// Operation id

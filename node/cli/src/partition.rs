@@ -22,14 +22,14 @@ pub enum Verb {
         topic: String,
         /// Partition number
         partition: u32,
-        /// Node ids, comma-separated, the preferred leader first
+        /// Ids of the target nodes, comma-separated. The first is the preferred leader
         #[arg(long, value_delimiter = ',', required = true)]
         to: Vec<u32>,
         /// Show progress until the move ends
         #[arg(long, short)]
         watch: bool,
     },
-    /// Show each replica's offsets, size on disk and what pins its log
+    /// Show each replica's offsets and size on disk, and what prevents its old data from being deleted
     #[command(after_help = "Examples:\n  flotilla partition describe orders 0")]
     Describe {
         /// Topic name

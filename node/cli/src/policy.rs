@@ -39,15 +39,15 @@ enum Verb {
     Set {
         /// Policy name
         name: String,
-        /// Regular expression for queue names; matches anywhere in the name
+        /// Regular expression for queue names. It can match anywhere in the name
         pattern: String,
         /// Policy definition, such as message-ttl=1h or max-length=10000
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
         definition: Vec<(String, String)>,
-        /// Priority; the highest among the matching policies applies
+        /// Policy priority. If several policies match, the policy with the highest priority applies
         #[arg(long, default_value_t, allow_hyphen_values = true)]
         priority: i32,
-        /// all, exchanges, queues, classic_queues, quorum_queues or streams
+        /// What the policy applies to: all, exchanges, queues, classic_queues, quorum_queues or streams
         #[arg(long, default_value = "all")]
         apply_to: String,
     },

@@ -47,7 +47,7 @@ enum Verb {
     /// List queues, streams and buckets with their message and consumer counts
     #[command(after_help = "Examples:\n  flotilla queue ls --vhost shop")]
     Ls,
-    /// Show the counts, settings, topic, leader and bindings of a queue, a stream or a bucket
+    /// Show the message counts, settings, topic, leader and bindings of a queue, stream or key-value bucket
     #[command(after_help = "Examples:\n  flotilla queue describe jobs")]
     Describe {
         /// Queue name
@@ -58,13 +58,13 @@ enum Verb {
     Declare {
         /// Queue name
         name: String,
-        /// Not durable
+        /// Declare the queue as non-durable. This does not change how it is stored
         #[arg(long)]
         transient: bool,
         /// Delete the queue when its last consumer leaves
         #[arg(long)]
         auto_delete: bool,
-        /// Arguments such as x-message-ttl=1h
+        /// Queue argument, such as x-message-ttl=1h. Can be repeated
         #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
         argument: Vec<(String, String)>,
     },
@@ -80,25 +80,26 @@ enum Verb {
   flotilla queue peek SHOP --subject 'shop.eu.>'
   flotilla queue peek KV_settings --key colour")]
     Peek(operate::Peek),
-    /// Delete all messages that are not awaiting acknowledgement
+    /// Purge all messages from a queue, except those that are delivered and not yet acknowledged
     #[command(after_help = "Examples:\n  flotilla queue purge jobs")]
     Purge {
         /// Queue name
         name: String,
     },
-    /// Free the disks of a queue's history: the acknowledged and purged messages that it keeps for seek
+    /// Free disk space by deleting a queue's history: the acknowledged and purged messages that `queue seek` can replay
     #[command(after_help = "Examples:\n  flotilla queue trim jobs")]
     Trim {
         /// Queue name
         name: String,
-        /// Also trim a queue of the type stream, a topic that is older than its queue, or one that groups may read
+        /// Trim even if the queue has the type stream, its topic existed before the queue, or groups may be reading its
+        /// topic
         #[arg(long)]
         force: bool,
     },
-    /// Move dead letters back to their original queues, or to another queue
+    /// Move dead-lettered messages back to their original queues, or to another queue
     #[command(after_help = "Examples:\n  flotilla queue redrive failed --limit 500")]
     Redrive(operate::Redrive),
-    /// Rewind or skip a queue to an offset or a time
+    /// Move a queue's position backward or forward to an offset or a time, to replay or skip messages
     #[command(
         alias = "reset",
         after_help = "Examples:
@@ -123,7 +124,7 @@ struct Binding {
     /// Binding key
     #[arg(long, short, alias = "routing-key", default_value = "")]
     key: String,
-    /// Arguments such as x-match=any
+    /// Binding argument, such as x-match=any. Can be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
     argument: Vec<(String, String)>,
 }

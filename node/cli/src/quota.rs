@@ -22,7 +22,7 @@ pub enum Verb {
     /// List the quotas
     #[command(after_help = "Examples:\n  flotilla quota ls")]
     Ls,
-    /// Set quotas, which hold at once; other keys stay as they are
+    /// Set quotas, with immediate effect. Quotas that you omit do not change
     #[command(after_help = "Examples:
   flotilla quota set --for-user import producer_byte_rate=2MiB
   flotilla quota set --default-user max-connections=100
@@ -31,8 +31,8 @@ pub enum Verb {
     Set {
         #[command(flatten)]
         entity: Entity,
-        /// producer_byte_rate, consumer_byte_rate, controller_mutation_rate or connection_creation_rate, each per
-        /// second; max-connections, max-channels or max-queues
+        /// Quotas to set. The rates per second are producer_byte_rate, consumer_byte_rate, controller_mutation_rate and
+        /// connection_creation_rate. The other limits are max-connections, max-channels and max-queues
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
         quotas: Vec<(String, String)>,
     },
@@ -53,25 +53,25 @@ pub enum Verb {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct Entity {
-    /// For this user; `--user` is your own login
+    /// Apply to this user. (`--user` is the user that you authenticate as)
     #[arg(long, value_name = "NAME")]
     for_user: Option<String>,
-    /// For each user that has no such quota of its own
+    /// Apply to each user that does not have its own value for the quota
     #[arg(long, conflicts_with = "for_user")]
     default_user: bool,
-    /// For this client id of Kafka, or name of another protocol's connection
+    /// Apply to this Kafka client id, or to this connection name in other protocols
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// For each client id that has no such quota of its own
+    /// Apply to each client id that does not have its own value for the quota
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
-    /// For this IP address
+    /// Apply to this IP address
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<String>,
-    /// For each address that has no such quota of its own
+    /// Apply to each IP address that does not have its own value for the quota
     #[arg(long, conflicts_with = "ip")]
     default_ip: bool,
-    /// For this virtual host
+    /// Apply to this virtual host
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
 }

@@ -12,10 +12,10 @@ use super::{get, post};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Show what would move, what would not and why, and each node's load before and after
+    /// Show the planned moves, the partitions that cannot move and why, and each node's load before and after
     #[command(after_help = "Examples:\n  flotilla rebalance plan")]
     Plan {
-        /// Balance leaders only; no data is copied
+        /// Balance only the leaders, without copying data
         #[arg(long)]
         leaders: bool,
     },
@@ -24,10 +24,10 @@ pub enum Verb {
   flotilla rebalance apply --watch
   flotilla rebalance apply --leaders")]
     Apply {
-        /// Balance leaders only; no data is copied
+        /// Balance only the leaders, without copying data
         #[arg(long)]
         leaders: bool,
-        /// Only show the plan
+        /// Show the plan without starting it
         #[arg(long)]
         dry_run: bool,
         /// Show progress until the rebalance ends

@@ -33,43 +33,42 @@ const TORN_WARNING: &str = "a partial backup can tear Kafka transactions: one ma
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The folder of the backup
+    /// Directory that contains the backup
     backup: PathBuf,
-    /// Where to put the data folders node-1, node-2 and so on
+    /// Directory in which to create the data directories node-1, node-2 and so on
     #[arg(required_unless_present_any = ["dry_run", "topic"])]
     into: Option<PathBuf>,
-    /// Bring only this topic, Redis stream, JetStream stream or bucket into the running cluster, as a new one;
-    /// redis:strings names Redis' strings
+    /// Restore only this topic, Redis stream, JetStream stream or bucket, by creating it in the running cluster. Use
+    /// redis:strings to restore all Redis strings
     #[arg(long, value_name = "NAME", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     pub topic: Option<String>,
-    /// Name of the new topic or stream, which must be free [default: as in the backup]
+    /// Name of the restored topic or stream, which must not exist yet [default: the name in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "topic")]
     #[arg(conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     new_name: Option<String>,
-    /// Number of nodes in the new cluster [default: as in the backup]
+    /// Number of nodes in the new cluster [default: the number in the backup]
     #[arg(long, value_parser = value_parser!(u32).range(1..=limits::NODES_MAX as i64))]
     nodes: Option<u32>,
-    /// Write only this node's folder; give all machines the same --cluster-id
+    /// Write only this node's data directory. Use the same --cluster-id on every machine
     #[arg(long, requires = "cluster_id")]
     node_id: Option<u32>,
-    /// Id of the new cluster, never used before [default: random]
+    /// Id of the new cluster. It must never have been used before [default: random]
     #[arg(long, allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Turn off retention by age and the TTLs of streams, which would delete the records and committed offsets that
-    /// have aged
+    /// Disable time-based retention and stream TTLs, so that expired records and committed offsets are not deleted
     #[arg(long)]
     keep_expired: bool,
-    /// Let the new cluster require neither TLS nor logins, as `flotilla dev` needs it
+    /// Do not require TLS, authentication or authorization in the new cluster, so that `flotilla dev` can run it
     #[arg(long)]
     open: bool,
-    /// Only verify the backup, and say what retention would delete
+    /// Verify the backup and report what retention would delete, without restoring anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
     // Without a default or a variable, since those must not decide the login of a command that may not need them.
-    /// Admin (HTTP) addresses, for a stream or a bucket [default: the context's, FLOTILLA_ADMIN, or that of a
-    /// node at --bootstrap]
+    /// Admin API addresses, needed to restore a stream or bucket [default: from the context, FLOTILLA_ADMIN, or a node
+    /// at --bootstrap]
     #[arg(long)]
     admin: Option<String>,
     #[command(flatten)]

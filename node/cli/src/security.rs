@@ -11,42 +11,43 @@ use super::{get, http, post};
 
 #[derive(Debug, Subcommand)]
 pub enum TlsVerb {
-    /// Make the cluster's CA; every port for clients then takes TLS beside plain text
+    /// Create the cluster's certificate authority (CA). Every client port then accepts both TLS and plaintext
     #[command(after_help = "Examples:\n  flotilla tls init")]
     Init,
-    /// Print the certificate of the CA, which clients must trust
+    /// Print the CA certificate, which clients must trust
     #[command(after_help = "Examples:\n  flotilla tls ca > ca.pem")]
     Ca,
-    /// Refuse clients without TLS; first lists those that would be refused
+    /// Require TLS for all clients. The command first checks for clients that would be rejected, and lists them
     #[command(after_help = "Examples:\n  flotilla tls require\n  flotilla tls require --off")]
     Require(Requirement),
-    /// Add a second CA; run again, switch to it
+    /// Rotate the CA in two steps. The first run adds a new CA. When all clients trust it, run again to switch to it
     #[command(after_help = "Examples:\n  flotilla tls rotate")]
     Rotate,
-    /// Show the CA, and what the cluster requires
+    /// Show the CA and the cluster's security requirements
     #[command(after_help = "Examples:\n  flotilla tls status")]
     Status,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum LoginVerb {
-    /// Refuse clients without a user of the cluster; first lists those that would be refused
+    /// Require all clients to authenticate as a user of the cluster. The command first checks for clients that would be
+    /// rejected, and lists them
     #[command(after_help = "Examples:\n  flotilla login require\n  flotilla login require --off")]
     Require(Requirement),
-    /// Show what the cluster requires
+    /// Show whether the cluster requires authentication and TLS
     #[command(after_help = "Examples:\n  flotilla login status")]
     Status,
 }
 
 #[derive(Debug, Args)]
 pub struct Requirement {
-    /// Require it no longer
+    /// Disable the requirement
     #[arg(long, conflicts_with_all = ["force", "dry_run"])]
     off: bool,
-    /// Require it although clients would be refused
+    /// Enable the requirement even if clients would be rejected
     #[arg(long)]
     force: bool,
-    /// Only list the clients that would be refused
+    /// List the clients that would be rejected, without changing anything
     #[arg(long)]
     dry_run: bool,
 }

@@ -28,55 +28,55 @@ pub struct Options {
     /// Configuration file (TOML)
     #[arg(long, short = 'c')]
     config: Option<PathBuf>,
-    /// Node id, 1 or more, unique in the cluster
+    /// Node id. It must be at least 1 and unique in the cluster
     #[arg(long)]
     node_id: Option<String>,
-    /// Data folder
+    /// Data directory
     #[arg(long)]
     data: Option<String>,
     #[command(flatten)]
     listeners: Listeners,
-    /// Peer addresses for finding the cluster, comma-separated
+    /// Peer addresses used to discover the cluster, comma-separated
     #[arg(long)]
     seeds: Option<String>,
     /// Number of nodes that form a new cluster
     #[arg(long, value_name = "N")]
     bootstrap_expect: Option<String>,
-    /// Allow public addresses although clients are not authenticated
+    /// Allow listening on public addresses without client authentication
     #[arg(long)]
     insecure: bool,
-    /// human or json
+    /// Log format: human or json
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// Any other setting
+    /// Set any other setting. Can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Print the effective configuration with the source of each value, and exit
     #[arg(long)]
     print_config: bool,
-    /// Stop when standard input ends: the parent holds the other end
+    /// Stop when the parent process closes standard input
     #[arg(long, hide = true)]
     parent_pipe: bool,
 }
 
 #[derive(Debug, Default, Args)]
 struct Listeners {
-    /// Kafka listener
+    /// Listen address for Kafka clients
     #[arg(long, value_name = "ADDR")]
     kafka: Option<String>,
-    /// Listener for the other nodes
+    /// Listen address for connections from other nodes
     #[arg(long, value_name = "ADDR")]
     peer: Option<String>,
-    /// HTTP listener
+    /// Listen address for the admin API and the web console (HTTP)
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
-    /// AMQP listener; an empty value disables it
+    /// Listen address for RabbitMQ (AMQP 0-9-1) clients. An empty value disables the listener
     #[arg(long, value_name = "ADDR")]
     amqp: Option<String>,
-    /// Redis listener; there is none unless it is set
+    /// Listen address for Redis clients. The listener is disabled by default
     #[arg(long, value_name = "ADDR")]
     redis: Option<String>,
-    /// NATS listener; there is none unless it is set
+    /// Listen address for NATS clients. The listener is disabled by default
     #[arg(long, value_name = "ADDR")]
     nats: Option<String>,
 }

@@ -55,13 +55,13 @@ enum Verb {
     Create {
         /// Topic name
         name: String,
-        /// Number of partitions; -1 = the cluster's default
+        /// Number of partitions, or -1 for the cluster's default
         #[arg(long, short, default_value_t = -1, allow_negative_numbers = true)]
         partitions: i32,
-        /// Replication factor; -1 = the cluster's default
+        /// Replication factor, or -1 for the cluster's default
         #[arg(long, short, alias = "replication-factor", default_value_t = -1, allow_negative_numbers = true)]
         replication: i16,
-        /// Set a topic config; times and sizes may have units
+        /// Set a topic config. Durations and sizes can have units, such as 7d or 10GB
         #[arg(long, short, alias = "set", value_name = "KEY=VALUE", value_parser = key_value)]
         config: Vec<(String, String)>,
     },
@@ -71,12 +71,13 @@ enum Verb {
         /// Topic name
         name: String,
     },
-    /// Change configuration, partitions or replicas
+    /// Change a topic's configuration, number of partitions or replication factor
     #[command(after_help = "Examples:
   flotilla topic alter orders --set retention.ms=12h --unset retention.bytes
   flotilla topic alter orders --replication 3 --wait")]
     Alter(Alter),
-    /// Give a third replica to every partition that has two, and so stops while either is away
+    /// Add a third replica to every partition that has two. A partition with two replicas is unavailable while either
+    /// replica is down
     #[command(after_help = "Examples:\n  flotilla topic raise-replicas --wait")]
     RaiseReplicas {
         /// Wait until the new replicas have caught up
@@ -90,9 +91,9 @@ enum Verb {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Write lines as records
+    /// Write records to a topic from a file or standard input, one record per line
     Produce(produce::Produce),
-    /// Read records
+    /// Read records from a topic and print them
     Consume(consume::Consume),
 }
 
@@ -100,19 +101,19 @@ enum Verb {
 struct Alter {
     /// Topic name
     name: String,
-    /// Set a topic config; times and sizes may have units
+    /// Set a topic config. Durations and sizes can have units, such as 7d or 10GB
     #[arg(long, short = 'c', alias = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
     /// Reset a topic config to its default
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// New number of partitions; can only grow
+    /// New number of partitions. The number can only increase
     #[arg(long, short)]
     partitions: Option<i32>,
     /// New replication factor
     #[arg(long, short, alias = "replication-factor", value_parser = clap::value_parser!(u16).range(1..))]
     replication: Option<u16>,
-    /// Wait until the replicas have changed
+    /// Wait until the change of the replication factor is complete
     #[arg(long, short, requires = "replication")]
     wait: bool,
 }

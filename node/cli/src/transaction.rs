@@ -14,10 +14,10 @@ use super::{get, post, segment, terminal};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// List the transactions that are open or ending, with their age and topics
+    /// List the transactions that are open, committing or aborting, with their age and topics
     #[command(after_help = "Examples:\n  flotilla transaction ls\n  flotilla transaction ls --all -o json")]
     Ls {
-        /// List every transactional id, also those without an open transaction
+        /// Also list transactional ids that have no open transaction
         #[arg(long)]
         all: bool,
     },
@@ -27,12 +27,12 @@ pub enum Verb {
         /// Transactional id
         id: String,
     },
-    /// Abort an open transaction and fence its producer; its records are never delivered
+    /// Abort an open transaction and fence its producer. Consumers of committed records never receive its records
     #[command(after_help = "Examples:\n  flotilla transaction abort billing-1 --dry-run")]
     Abort {
         /// Transactional id
         id: String,
-        /// Only check that a transaction is open
+        /// Check that a transaction is open, without aborting it
         #[arg(long)]
         dry_run: bool,
     },

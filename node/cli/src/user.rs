@@ -32,17 +32,17 @@ pub enum Verb {
     Add {
         /// User name
         name: String,
-        /// What the user may do on the admin port and in the console
+        /// Role, which decides what the user may do in the admin API and the web console
         #[arg(long, default_value = "none")]
         role: Role,
         /// Read the password from standard input
         #[arg(long)]
         password_stdin: bool,
-        /// The user logs in by certificate only
+        /// Set no password. The user can authenticate only with a client certificate
         #[arg(long, conflicts_with = "password_stdin")]
         no_password: bool,
     },
-    /// Give a user a new password; its open connections stay until `user disconnect`
+    /// Change a user's password. Existing connections stay open until you run `user disconnect`
     #[command(after_help = "Examples:\n  flotilla user passwd billing")]
     Passwd {
         /// User name
@@ -51,7 +51,7 @@ pub enum Verb {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// End all connections of a user; its clients must log in again
+    /// Close all connections of a user, so that its clients must authenticate again
     #[command(after_help = "Examples:\n  flotilla user disconnect billing")]
     Disconnect {
         /// User name
@@ -65,7 +65,8 @@ pub enum Verb {
         /// The new role
         role: Role,
     },
-    /// Say by regular expressions what a user may do with queues and exchanges; one that is not given stays as it is
+    /// Set a user's virtual host permissions (a grant), as regular expressions for queue and exchange names. Each
+    /// expression replaces the previous one. Expressions that you omit do not change
     #[command(after_help = "Examples:
   flotilla user grant billing --read '^billing$' --write '^amq\\.default$'
   flotilla user grant ann --vhost shop --configure '.*' --write '.*' --read '.*'
@@ -76,20 +77,21 @@ pub enum Verb {
         /// Queues and exchanges that the user may declare and delete
         #[arg(long, value_name = "EXPRESSION", conflicts_with = "exchange")]
         configure: Option<String>,
-        /// Exchanges that it may publish to, and queues that it may bind
+        /// Exchanges that the user may publish to, and queues that the user may bind
         #[arg(long, value_name = "EXPRESSION")]
         write: Option<String>,
-        /// Queues that it may consume and purge, and exchanges that it may bind to
+        /// Queues that the user may consume from and purge, and exchanges that the user may bind to
         #[arg(long, value_name = "EXPRESSION")]
         read: Option<String>,
     },
-    /// Remove a user's grant, and end what it allowed
+    /// Remove a user's virtual host permissions (a grant). Connected clients lose the access that the grant allowed
     #[command(after_help = "Examples:\n  flotilla user revoke shop --vhost shop")]
     Revoke(Place),
-    /// Copy the users of a node's amqp.users into the cluster, as operators with every grant
+    /// Import the users in a node's amqp.users setting into the cluster, with the operator role and all virtual host
+    /// permissions
     #[command(after_help = "Examples:\n  flotilla user adopt")]
     Adopt,
-    /// Remove a user, and end its connections
+    /// Remove a user and close its connections
     #[command(after_help = "Examples:\n  flotilla user rm billing")]
     Rm {
         /// User name
@@ -105,7 +107,7 @@ pub struct Place {
     /// Virtual host
     #[arg(long, default_value = "/")]
     vhost: String,
-    /// The grant is for the routing keys of this topic exchange; without such a grant, all keys are allowed
+    /// Apply to the routing keys of this topic exchange. Without such a grant, all routing keys are allowed
     #[arg(long)]
     exchange: Option<String>,
 }
@@ -113,15 +115,15 @@ pub struct Place {
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Only messages, at the ports for clients
+    /// Can use only the messaging protocols, on the client ports
     None,
-    /// Also RabbitMQ's /api, as scalers need it
+    /// Can also use the RabbitMQ management API (/api), which autoscalers need
     Management,
-    /// Also sees all names, figures and metrics
+    /// Can also view all names, statistics and metrics
     Viewer,
-    /// Also changes the cluster
+    /// Can also change the cluster
     Operator,
-    /// Also changes users, rules and TLS, and makes full backups
+    /// Can also manage users, permissions and TLS, and take full backups
     Admin,
 }
 

@@ -24,12 +24,12 @@ const FLAGS: [(&str, &str); 6] = [
 #[derive(Debug, Args)]
 pub struct Place {
     // Text, since clap repeats a value that it refuses.
-    /// The archive's folder, or s3://bucket/prefix
+    /// Archive location: a directory, or s3://bucket/prefix
     place: String,
-    /// Take the options below from the archive.* of this node's configuration
+    /// Read the key and S3 options from the archive.* settings in this node configuration file
     #[arg(long, short = 'c', value_name = "FILE")]
     config: Option<PathBuf>,
-    /// File with the key that encrypts the archive
+    /// File that contains the archive's encryption key
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// URL of the S3 server [default: AWS]
@@ -38,16 +38,16 @@ pub struct Place {
     /// Region of the bucket
     #[arg(long)]
     region: Option<String>,
-    /// File with the access key for S3, in the form of ~/.aws/credentials
+    /// File that contains the S3 access key, in the format of ~/.aws/credentials
     #[arg(long, value_name = "FILE", conflicts_with = "role")]
     credentials_file: Option<PathBuf>,
-    /// Take the credentials for S3 from the cloud role of this machine
+    /// Get S3 credentials from the cloud role of this machine
     #[arg(long)]
     role: bool,
     /// Trust the CA in this PEM file for the S3 server
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Id of the cluster, if the place holds the archives of several
+    /// Cluster id, needed if the location contains archives of several clusters
     // One random id in 64 begins with a hyphen.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster: Option<String>,

@@ -18,10 +18,11 @@ use crate::terminal;
 
 #[derive(Debug, Args)]
 pub struct Choice {
-    /// Take the newest point at or before this time, such as 2h or 2026-01-31T12:00:00Z [default: the newest]
+    /// Use the newest recovery point at or before this time, such as 2h (ago) or 2026-01-31T12:00:00Z [default: the
+    /// newest]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<i64>,
-    /// Also take a point that lacks something, name that, and exit with 3
+    /// Also accept an incomplete recovery point. In that case, list the missing data and exit with code 3
     #[arg(long)]
     partial: bool,
 }

@@ -33,7 +33,7 @@ const REST: Duration = Duration::from_secs(4);
 /// A failover measurement.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// Number of kills
+    /// Number of times to kill a node
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
     #[command(flatten)]

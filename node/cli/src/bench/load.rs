@@ -18,7 +18,7 @@ pub struct Load {
     /// Clients and time.
     #[command(flatten)]
     pub pace: Pace,
-    /// Also draw throughput and latency over time into this file
+    /// Also write a chart of throughput and latency over time to this SVG file
     #[arg(long, value_name = "FILE")]
     pub svg: Option<PathBuf>,
 }
@@ -26,19 +26,19 @@ pub struct Load {
 /// Where to measure.
 #[derive(Clone, Debug, Args)]
 pub struct Site {
-    /// Start a throw-away cluster of three nodes for this run
+    /// Start a temporary cluster of three nodes for this run
     #[arg(long)]
     pub dev: bool,
-    /// With --dev: where to create the temporary data folder
+    /// With --dev, create the temporary data directory in this directory
     #[arg(long, default_value = ".")]
     pub data: PathBuf,
-    /// With --dev: a setting for every node
+    /// With --dev, apply this setting to every node
     #[arg(long, value_name = "KEY=VALUE", requires = "dev")]
     pub set: Vec<String>,
     /// Process ids of the local brokers, comma-separated [default: found by their ports]
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub pid: Vec<u32>,
-    /// Measure the disk of this folder before and after the run; --dev uses its data folder
+    /// Measure the disk that contains this directory before and after the run. With --dev, the data directory is used
     #[arg(long, value_name = "FOLDER")]
     pub disk: Option<PathBuf>,
 }
@@ -46,26 +46,26 @@ pub struct Site {
 /// Topics and records.
 #[derive(Clone, Debug, Args)]
 pub struct Shape {
-    /// Topics, created for the run and removed after it
+    /// Number of topics. They are created for the run and deleted afterwards
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub topics: u32,
-    /// Partitions of each topic
+    /// Number of partitions per topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub partitions: u32,
-    /// Replication factor; -1 = the cluster's default
+    /// Replication factor, or -1 for the cluster's default
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub replication: i16,
-    /// A topic config for every topic
+    /// Set this topic config on every topic
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub config: Vec<(String, String)>,
-    /// Bytes of one record's value
+    /// Size of each record's value
     #[arg(long, default_value = "1KiB")]
     pub record_size: ByteSize,
-    /// Bytes of records per request, at least one record [default: 16KiB, e2e: one record]
+    /// Size of the records in one request. A request contains at least one record [default: 16KiB, e2e: one record]
     #[arg(long)]
     pub batch: Option<ByteSize>,
-    /// all or 1; both are acknowledged once a majority has the batch on disk. 0 is not offered: without a response
-    /// there is nothing to time, and lost records would count as written
+    /// The producer's acks setting. With both values, a batch is acknowledged when a majority of replicas has it on
+    /// disk. 0 is not supported, because there would be no response to time and lost records would count as written
     #[arg(long, default_value = "all", value_parser = ["all", "1"])]
     pub acks: String,
 }
@@ -73,22 +73,22 @@ pub struct Shape {
 /// Clients and time.
 #[derive(Clone, Debug, Args)]
 pub struct Pace {
-    /// How long to measure
+    /// Duration of the measurement in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=7_200))]
     pub seconds: u64,
     /// Seconds of load before the measurement starts
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=600))]
     pub warm_up: u64,
-    /// Producing clients, each with a connection of its own to every node
+    /// Number of producers. Each producer has its own connection to every node
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: u32,
-    /// Requests in flight per client
+    /// Number of requests in flight per producer
     #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub in_flight: u32,
-    /// Records per second of all clients together [default: unlimited; e2e: 200; rebalance, catch-up: 10,000]
+    /// Total records per second across all producers [default: unlimited; e2e: 200; rebalance, catch-up: 10,000]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
-    /// Consumers, each of which reads everything (consume, e2e)
+    /// Number of consumers for consume and e2e. Each consumer reads all records
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub consumers: u32,
 }

@@ -17,13 +17,13 @@ const POLL: Duration = Duration::from_millis(500);
 pub struct Options {
     /// Node id
     node: u32,
-    /// Accept that partitions with one or two replicas stop, since waiting cannot help them
+    /// Ignore partitions with one or two replicas, which always become unavailable when a replica stops
     #[arg(long)]
     ignore_unavoidable: bool,
-    /// Wait until the node can stop
+    /// Wait until the node can be stopped safely
     #[arg(long, short)]
     wait: bool,
-    /// How long to wait
+    /// Maximum time to wait
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }

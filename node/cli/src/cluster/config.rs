@@ -24,7 +24,7 @@ pub enum Verb {
     /// Change settings atomically
     #[command(after_help = "Examples:\n  flotilla cluster config set log.retention.ms=86400000 --dry-run")]
     Set {
-        /// Keys with their new values
+        /// Settings and their new values
         #[arg(value_name = "KEY=VALUE", required = true, value_parser = assignment)]
         settings: Vec<(String, String)>,
         #[command(flatten)]
@@ -54,7 +54,7 @@ pub struct How {
     /// Apply to this node only
     #[arg(long)]
     node: Option<u32>,
-    /// Only check, and show what would change
+    /// Validate and show the changes without applying them
     #[arg(long)]
     dry_run: bool,
 }

@@ -50,19 +50,20 @@ pub struct Command {
 #[serde(deny_unknown_fields)]
 #[command(next_help_heading = "Login")]
 pub struct Login {
-    /// Log in as this user; the password comes from FLOTILLA_PASSWORD or --password-file
+    /// Authenticate as this user. The password is read from FLOTILLA_PASSWORD or --password-file
     #[arg(long, env = "FLOTILLA_USER", global = true, hide_short_help = true)]
     pub user: Option<String>,
-    /// File that holds the password
+    /// File that contains the password
     #[arg(long, env = "FLOTILLA_PASSWORD_FILE", value_name = "FILE", global = true, hide_short_help = true)]
     password_file: Option<PathBuf>,
     /// Use TLS, and trust the CA in this PEM file
     #[arg(long, env = "FLOTILLA_CA", value_name = "FILE", global = true, hide_short_help = true)]
     ca: Option<PathBuf>,
-    /// Log in with the certificate and the key in this PEM file
+    /// Authenticate with the client certificate and private key in this PEM file (mTLS)
     #[arg(long, env = "FLOTILLA_CERT", value_name = "FILE", global = true, hide_short_help = true)]
     cert: Option<PathBuf>,
-    /// Use the token in this file; a data folder's admin.token also names the node to ask
+    /// Authenticate with the token in this file. The admin.token file in a data directory also provides the address of
+    /// its node
     #[arg(long, env = "FLOTILLA_TOKEN_FILE", value_name = "FILE", global = true, hide_short_help = true)]
     token_file: Option<PathBuf>,
     #[arg(skip)]

@@ -14,9 +14,9 @@ pub const UNKNOWN: &str = "?";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Columns
+    /// A human-readable table
     Table,
-    /// One JSON value
+    /// A single JSON value
     Json,
 }
 

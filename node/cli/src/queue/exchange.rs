@@ -39,23 +39,23 @@ enum Verb {
         /// Exchange type
         #[arg(long = "type", short = 't', default_value = "direct", value_parser = types())]
         kind: String,
-        /// Not durable
+        /// Declare the exchange as non-durable. This does not change how it is stored
         #[arg(long)]
         transient: bool,
         /// Delete the exchange when its last binding is removed
         #[arg(long)]
         auto_delete: bool,
-        /// Clients cannot publish to the exchange directly
+        /// Do not allow clients to publish directly to the exchange
         #[arg(long)]
         internal: bool,
-        /// Arguments such as alternate-exchange=rest
+        /// Exchange argument, such as alternate-exchange=rest. Can be repeated
         #[arg(long, short, value_name = "KEY=VALUE", value_parser = argument)]
         argument: Vec<(String, String)>,
     },
-    /// Bind an exchange to an exchange
+    /// Bind an exchange to another exchange
     #[command(after_help = "Examples:\n  flotilla exchange bind events audit --key '#'")]
     Bind(Binding),
-    /// Remove a binding
+    /// Remove a binding between two exchanges
     #[command(after_help = "Examples:\n  flotilla exchange unbind events audit --key '#'")]
     Unbind(Binding),
     /// Delete an exchange with its bindings
@@ -71,13 +71,13 @@ enum Verb {
 
 fn types() -> [PossibleValue; 7] {
     [
-        PossibleValue::new("direct").help("By the whole routing key"),
-        PossibleValue::new("topic").help("By patterns with * and #"),
-        PossibleValue::new("fanout").help("To every binding"),
-        PossibleValue::new("headers").help("By headers"),
-        PossibleValue::new("x-consistent-hash").help("To one binding, by a weighted hash"),
-        PossibleValue::new("x-modulus-hash").help("To one binding, by a plain hash"),
-        PossibleValue::new("x-delayed-message").help("As x-delayed-type says, after x-delay"),
+        PossibleValue::new("direct").help("Routes by an exact match of the routing key"),
+        PossibleValue::new("topic").help("Routes by routing key patterns with * and #"),
+        PossibleValue::new("fanout").help("Routes to every binding"),
+        PossibleValue::new("headers").help("Routes by message headers"),
+        PossibleValue::new("x-consistent-hash").help("Routes to one binding, chosen by a weighted hash"),
+        PossibleValue::new("x-modulus-hash").help("Routes to one binding, chosen by an unweighted hash"),
+        PossibleValue::new("x-delayed-message").help("Routes like x-delayed-type, and delays delivery by x-delay"),
     ]
 }
 

@@ -17,7 +17,7 @@ use crate::{get, post, segment};
 pub struct Peek {
     /// Queue name
     name: String,
-    /// The first offset
+    /// Offset to start from
     #[arg(long, default_value_t = 0)]
     from: i64,
     /// Number of messages to show
@@ -26,17 +26,17 @@ pub struct Peek {
     /// Show message bodies
     #[arg(long)]
     body: bool,
-    /// Do not escape control characters of bodies on a terminal; a pipe always gets them unchanged
+    /// Do not escape control characters in bodies on a terminal. Bodies written to a pipe are never escaped
     #[arg(long, requires = "body")]
     raw: bool,
-    /// Only this subject of a JetStream stream, or the history of this key of a bucket; * and > are wildcards
+    /// Show only this subject of a JetStream stream, or the history of this key in a bucket. * and > are wildcards
     #[arg(long, visible_alias = "key", conflicts_with = "body")]
     subject: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct Redrive {
-    /// Queue that holds the dead letters
+    /// Name of the dead-letter queue
     name: String,
     /// Destination queue [default: each message's original queue]
     #[arg(long)]
@@ -50,7 +50,7 @@ pub struct Redrive {
 pub struct Seek {
     /// Queue name
     name: String,
-    /// earliest, latest, an offset, 2h (ago), a time, or @ and Unix time
+    /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
     #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     to: Whence,
 }

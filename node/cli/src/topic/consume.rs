@@ -29,12 +29,12 @@ Examples:
   flotilla topic consume orders -s 2h --until 1h -o json
   flotilla topic consume orders -G readers")]
 pub struct Consume {
-    /// Topic
+    /// Topic name
     name: String,
-    /// Only these partitions, comma-separated
+    /// Read only these partitions, comma-separated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// From beginning (the default), end, an offset, 2h (ago) or a time
+    /// Start position: beginning (the default), end, an offset, an age such as 2h, or a date and time
     #[arg(long, short, alias = "offset", value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
     pub(super) start: Option<Whence>,
     /// Start with the last N records of each partition
@@ -49,7 +49,7 @@ pub struct Consume {
     /// Exit at the current end of the topic instead of waiting for new records
     #[arg(long, short)]
     exit: bool,
-    /// Join this consumer group: resume from its offsets, and commit what is printed
+    /// Join this consumer group, resume from its offsets, and commit the offsets of printed records
     #[arg(long, short = 'G', short_alias = 'g', conflicts_with = "partition")]
     group: Option<String>,
     #[command(flatten)]

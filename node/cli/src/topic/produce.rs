@@ -30,18 +30,18 @@ use crate::output::{Format, counted, print};
   flotilla topic produce images logo.png --whole -k logo
   echo 'ann:' | flotilla topic produce users -K : -Z")]
 pub struct Produce {
-    /// Topic; created if the cluster allows it
+    /// Topic name. A missing topic is created if the cluster allows it
     name: String,
-    /// File with one record a line; - is standard input
+    /// File with one record per line, or - for standard input
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Separator between key and value, such as : or '\t'
     #[arg(long, short = 'K', value_name = "SEPARATOR")]
     key_separator: Option<String>,
-    /// The key of records that have none of their own
+    /// Key for records that have no key in the input
     #[arg(long, short)]
     key: Option<String>,
-    /// A header for every record; may be repeated
+    /// Add this header to every record. Can be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     header: Vec<String>,
     /// Write empty keys and values as null (tombstones)
@@ -49,13 +49,13 @@ pub struct Produce {
     null: bool,
     #[command(flatten)]
     framing: Framing,
-    /// Write to this partition [default: by key, else round-robin]
+    /// Write to this partition [default: chosen by key, or round-robin for records without a key]
     #[arg(long, short)]
     partition: Option<i32>,
     /// Compression codec
     #[arg(long, short = 'z', default_value = "none", value_parser = compression())]
     compression: Compression,
-    /// Maximum size of the records sent at once
+    /// Maximum total size of the records that are sent together
     #[arg(long, default_value = "512KiB", value_name = "SIZE")]
     batch: ByteSize,
     /// How long to retry a batch
@@ -71,13 +71,13 @@ struct Framing {
     /// Record delimiter
     #[arg(long, short = 'D', default_value = r"\n", value_parser = NonEmptyStringValueParser::new())]
     delimiter: String,
-    /// Write blank lines, too
+    /// Write blank lines as records instead of skipping them
     #[arg(long)]
     keep_blank: bool,
-    /// Binary input: cut at the delimiter and change nothing
+    /// Treat the input as binary: split it at the delimiter, without changing any bytes
     #[arg(long)]
     raw: bool,
-    /// All input is one record, byte for byte
+    /// Write the entire input, unchanged, as one record
     #[arg(long, conflicts_with = "delimiter")]
     whole: bool,
 }

@@ -15,7 +15,7 @@ use crate::topic::escape::{next_byte, unescape};
 /// The options of `topic consume` that shape its text.
 #[derive(Debug, Args)]
 pub struct Layout {
-    /// Format of each record, with the letters below; overrides -K and -D
+    /// Format of each record, using the placeholders below. Overrides -K and -D
     #[arg(long, short, value_parser = template, allow_hyphen_values = true)]
     format: Option<Template>,
     /// Print the key and this separator before each value
@@ -27,7 +27,7 @@ pub struct Layout {
     /// Print NULL for a null key or value
     #[arg(long, short = 'Z')]
     null: bool,
-    /// Do not escape control characters on a terminal; a pipe always gets the bytes unchanged
+    /// Do not escape control characters on a terminal. Output to a pipe is never escaped
     #[arg(long)]
     raw: bool,
 }
