@@ -199,8 +199,8 @@ impl Key {
     pub fn documentation(&self) -> String {
         match self.support {
             Support::Honoured | Support::ReadOnly => self.doc.to_owned(),
-            Support::Kept(why) => format!("{} Kept without effect: {why}", self.doc),
-            Support::Only(value, why) => format!("{} Only '{value}' is taken: {why}", self.doc),
+            Support::Kept(why) => format!("{} This config is stored but ignored: {why}", self.doc),
+            Support::Only(value, why) => format!("{} Only '{value}' is supported: {why}", self.doc),
         }
     }
 

@@ -7,20 +7,20 @@ use super::Rule::{Any, OneOf, Range};
 use super::Support::{Kept, Only, ReadOnly};
 use super::{Key, Kind, MAX_I32, Rule, key};
 
-pub(super) const ASSIGNS_AT_ONCE: &str = "a group is assigned anew as soon as it changes.";
-pub(super) const NO_SUCH_GROUPS: &str = "there are no Streams groups.";
+pub(super) const ASSIGNS_AT_ONCE: &str = "partitions are reassigned as soon as a group changes.";
+pub(super) const NO_SUCH_GROUPS: &str = "the Streams group protocol is not supported.";
 const CLEANER: &str =
-    "storage.compaction_memory and storage.compaction_bytes_per_second in a node's config file tune compaction.";
-const CONNECTIONS: &str = "limits.connections_max in a node's config file limits connections.";
-const ONE_FOLDER: &str = "a node has one log folder.";
-const PLUGINS: &str = "Java plugins are not loaded.";
-const SECURITY: &str = "`flotilla tls`, `flotilla user` and the settings tls.* of a node set up TLS and SASL.";
-const THREADS: &str = "a node has no such pool of threads or buffers.";
-const TIERED: &str = "there is no tiered storage.";
-const UNBOUNDED: &str = "a group may have any session that is longer than its heartbeat interval.";
+    "use the node settings storage.compaction_memory and storage.compaction_bytes_per_second instead.";
+const CONNECTIONS: &str = "use the node setting limits.connections_max to limit connections.";
+const ONE_FOLDER: &str = "a node has only one data directory.";
+const PLUGINS: &str = "Java plugins are not supported.";
+const SECURITY: &str = "configure TLS and SASL with `flotilla tls`, `flotilla user` and the node settings tls.*.";
+const THREADS: &str = "Flotilla has no equivalent thread pool or buffer.";
+const TIERED: &str = "tiered storage is not supported.";
+const UNBOUNDED: &str = "a group can use any session timeout that is longer than its heartbeat interval.";
 
 const fn hint(name: &'static str, kind: Kind, rule: Rule, why: &'static str) -> Key {
-    Key { name, kind, default: None, rule, support: Kept(why), broker_name: "", doc: "A setting of Kafka's brokers." }
+    Key { name, kind, default: None, rule, support: Kept(why), broker_name: "", doc: "A Kafka broker config." }
 }
 
 const fn valued(name: &'static str, kind: Kind, default: &'static str, rule: Rule, why: &'static str) -> Key {
@@ -32,26 +32,28 @@ pub const HOURS_KEYS: &[Key] =
     &[in_hours("log.retention.hours", "log.retention.ms"), in_hours("log.roll.hours", "log.roll.ms")];
 
 const fn in_hours(name: &'static str, broker_name: &'static str) -> Key {
-    let doc = "The key of the same name in ms, rounded up to hours.";
+    let doc = "The value of the corresponding .ms config, rounded up to hours.";
     Key { name, kind: Int, default: None, rule: Any, support: ReadOnly, broker_name, doc }
 }
 
 /// Only described, with the value of the node's setting `login.lifetime`.
 pub const REAUTH_KEY: Key = Key {
     support: ReadOnly,
-    doc: "How long a login lasts until the client must repeat it; 0 is for ever.",
+    doc: "Time after which a client must authenticate again. 0 disables reauthentication.",
     ..hint("connections.max.reauth.ms", Long, Any, SECURITY)
 };
 
 /// Stands for each broker key that no table has.
 /// Kafka takes any name, for its plugins, and treats the value as a secret.
 pub const UNKNOWN_BROKER_KEY: Key =
-    Key { doc: "A name that Flotilla does not know.", ..hint("of an unknown name", Password, Any, PLUGINS) };
+    Key { doc: "A config that Flotilla does not recognize.", ..hint("of an unknown name", Password, Any, PLUGINS) };
 
 /// The hints, and two keys that it would be unsafe to ignore.
 #[rustfmt::skip]
 pub const BROKER_HINTS: &[Key] = &[
-    key("authorizer.class.name", String, "", Any, Only("", "there are no permissions, so every client could still delete every topic."), "The plugin that checks permissions."),
+    key("authorizer.class.name", String, "", Any,
+        Only("", "authorization is built in. Enable it with `flotilla acl mode closed`."),
+        "The Kafka authorizer plugin."),
     valued("background.threads", Int, "10", Range(1, MAX_I32), THREADS),
     hint("config.providers", List, Any, PLUGINS),
     hint("cordoned.log.dirs", List, Any, ONE_FOLDER),
@@ -67,7 +69,9 @@ pub const BROKER_HINTS: &[Key] = &[
     hint("listener.security.protocol.map", String, Any, SECURITY),
     valued("log.cleaner.backoff.ms", Long, "15000", Range(0, i64::MAX), CLEANER),
     valued("log.cleaner.dedupe.buffer.size", Long, "134217728", Any, CLEANER),
-    key("log.cleaner.enable", Boolean, "true", Any, Only("true", "compaction would go on removing records; change cleanup.policy of the topics."), "Whether compacted topics are compacted."),
+    key("log.cleaner.enable", Boolean, "true", Any,
+        Only("true", "compaction would go on removing records; change cleanup.policy of the topics."),
+        "Whether log compaction is enabled."),
     valued("log.cleaner.io.buffer.load.factor", Double, "0.9", Any, CLEANER),
     valued("log.cleaner.io.buffer.size", Int, "524288", Range(0, MAX_I32), CLEANER),
     valued("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", Any, CLEANER),

@@ -11,6 +11,10 @@ pub const THREE_FOR_TWO: &str = "three.replicas.for.two.enable";
 
 #[rustfmt::skip]
 pub const OWN_KEYS: &[Key] = &[
-    key(RECLAIM_HISTORY, Boolean, "false", Any, Honoured, "Whether the settled messages of queues are deleted, oldest first, when a disk is nearly full. The default is true in a new cluster, and false in one that was upgraded to storage level 4."),
-    key(THREE_FOR_TWO, Boolean, "false", Any, Honoured, "Whether a topic that is created with two replicas gets three. Unless it is set, cluster.three_replicas_for_two in the node's config file decides."),
+    key(RECLAIM_HISTORY, Boolean, "false", Any, Honoured,
+        "Whether queue history (settled messages) is deleted, oldest first, when a disk is nearly full. The default is \
+         true in a new cluster, and false in a cluster that was upgraded to storage.version 4."),
+    key(THREE_FOR_TWO, Boolean, "false", Any, Honoured,
+        "Whether a new topic gets three replicas when a replication factor of 2 is requested. If unset, the node \
+         setting cluster.three_replicas_for_two applies."),
 ];

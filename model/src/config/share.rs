@@ -24,14 +24,22 @@ pub const FROM_LEVEL5: [&str; 5] = [DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, ORDER
 /// The broker keys, in order of name.
 #[rustfmt::skip]
 pub(super) const SHARE_KEYS: &[Key] = &[
-    key("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Any, Only("false", "create the topic for dead letters yourself."), "Whether a share group's topic for dead letters is created."),
-    key(DEAD_LETTER_PREFIX, String, "dlq.", Any, Honoured, "How the name of a share group's topic for dead letters must begin."),
-    key("group.share.delivery.count.limit", Int, "5", Range(2, MAX_I32), Honoured, "How often a share group delivers a record at most."),
-    key("group.share.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), Honoured, "How often members of a share group beat, ms."),
-    key("group.share.max.size", Int, "200", Range(1, 1_000), Honoured, "Most members of a share group."),
-    key("group.share.partition.max.record.locks", Int, "2000", Range(100, MAX_I32), Honoured, "Most unfinished records of a share group in one partition."),
-    key("group.share.record.lock.duration.ms", Int, "30000", Range(1_000, MAX_I32), Honoured, "How long a member of a share group holds a record, ms."),
-    key("group.share.session.timeout.ms", Int, "45000", Range(1, MAX_I32), Honoured, "Session of a member of a share group, ms."),
+    key("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Any,
+        Only("false", "create the topic for dead letters yourself."),
+        "Whether a share group's dead-letter topic is created automatically."),
+    key(DEAD_LETTER_PREFIX, String, "dlq.", Any, Honoured,
+        "Required name prefix of a share group's dead-letter topic."),
+    key("group.share.delivery.count.limit", Int, "5", Range(2, MAX_I32), Honoured,
+        "Maximum number of times that a share group delivers a record."),
+    key("group.share.heartbeat.interval.ms", Int, "5000", Range(1, MAX_I32), Honoured,
+        "Heartbeat interval of share group members, in milliseconds."),
+    key("group.share.max.size", Int, "200", Range(1, 1_000), Honoured, "Maximum number of members in a share group."),
+    key("group.share.partition.max.record.locks", Int, "2000", Range(100, MAX_I32), Honoured,
+        "Maximum number of unfinished records of a share group in one partition."),
+    key("group.share.record.lock.duration.ms", Int, "30000", Range(1_000, MAX_I32), Honoured,
+        "How long a delivered record stays locked for a share group member, in milliseconds."),
+    key("group.share.session.timeout.ms", Int, "45000", Range(1, MAX_I32), Honoured,
+        "Session timeout of share group members, in milliseconds."),
 ];
 
 /// Where a share group begins to read a topic.

@@ -8,10 +8,10 @@ use super::share::TAKES_DEAD_LETTERS;
 
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not implemented yet.";
-const NO_SEGMENTS: &str = "the log is not kept in segment files.";
-const ALWAYS_SYNCED: &str = "every record is synced on a majority before it is acknowledged.";
-const NO_REPLICA_THROTTLE: &str = "the throttle of a node holds for all its new replicas, and only for them.";
-const LEVEL: &str = "the producer's compression is kept as it is.";
+const NO_SEGMENTS: &str = "Flotilla does not store logs in segment files.";
+const ALWAYS_SYNCED: &str = "every record is synced to disk on a majority of replicas before it is acknowledged.";
+const NO_REPLICA_THROTTLE: &str = "a node's throttle applies to all of its new replicas, and to no others.";
+const LEVEL: &str = "the broker keeps the producer's compression.";
 
 /// Needs storage level 4.
 pub const REDIS_VALUE: &str = "flotilla.redis.value";
@@ -25,7 +25,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: OneOf(&["delete", "compact"]),
         support: Honoured,
         broker_name: "log.cleanup.policy",
-        doc: "What becomes of old records: deleted, or those that a newer one of the same key replaced, or both.",
+        doc: "How old records are removed: by retention (delete), by keeping only the newest record of each key \
+              (compact), or both.",
     },
     Key {
         name: "compression.gzip.level",
@@ -50,7 +51,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         kind: String,
         default: Some("producer"),
         rule: OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        support: Kept("batches stay as their producer compressed them, and consumers read every codec."),
+        support: Kept("batches keep the producer's compression, and consumers can read every codec."),
         broker_name: "compression.type",
         doc: "How batches are compressed in the log.",
     },
@@ -70,7 +71,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Honoured,
         broker_name: "log.cleaner.delete.retention.ms",
-        doc: "How long tombstones of a compacted topic are kept, ms.",
+        doc: "How long tombstones of a compacted topic are kept, in milliseconds.",
     },
     Key {
         name: TAKES_DEAD_LETTERS,
@@ -88,7 +89,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Kept(NO_SEGMENTS),
         broker_name: "log.segment.delete.delay.ms",
-        doc: "How long a segment file stays after its deletion, ms.",
+        doc: "Delay before a deleted segment file is removed from disk, in milliseconds.",
     },
     Key {
         name: REDIS_VALUE,
@@ -97,7 +98,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Any,
         support: Honoured,
         broker_name: "",
-        doc: "The field of a Redis entry that becomes the record's value. Empty: the field of an entry that has only one.",
+        doc: "The field of a Redis entry that becomes the record's value. If empty, an entry with exactly one field \
+              uses that field.",
     },
     Key {
         name: "flotilla.trace",
@@ -106,7 +108,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Fraction(0.0, 1.0),
         support: Honoured,
         broker_name: "",
-        doc: "Share of the messages whose operations are logged, one line each: with id, trace and latency, without payload.",
+        doc: "Fraction of messages whose operations are logged. Each operation is one log line with the id, trace and \
+              latency, but without the payload.",
     },
     Key {
         name: "flush.messages",
@@ -115,7 +118,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(1, i64::MAX),
         support: Kept(ALWAYS_SYNCED),
         broker_name: "log.flush.interval.messages",
-        doc: "Records between two forced syncs.",
+        doc: "Number of records between forced syncs to disk.",
     },
     Key {
         name: "flush.ms",
@@ -124,7 +127,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Kept(ALWAYS_SYNCED),
         broker_name: "log.flush.interval.ms",
-        doc: "Time between two forced syncs, ms.",
+        doc: "Interval between forced syncs to disk, in milliseconds.",
     },
     Key {
         name: "follower.replication.throttled.replicas",
@@ -140,9 +143,9 @@ pub const TOPIC_KEYS: &[Key] = &[
         kind: Int,
         default: Some("4096"),
         rule: Range(0, MAX32),
-        support: Kept("the sparse index has a point about every 256 KiB."),
+        support: Kept("the sparse index has an entry about every 256 KiB."),
         broker_name: "log.index.interval.bytes",
-        doc: "Bytes between two points of the offset index.",
+        doc: "Number of bytes between entries of the offset index.",
     },
     Key {
         name: "leader.replication.throttled.replicas",
@@ -169,7 +172,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(-2, i64::MAX),
         support: Kept(LATER_TIERED),
         broker_name: "log.local.retention.ms",
-        doc: "How long records of a tiered partition stay on the node, ms.",
+        doc: "How long records of a tiered partition stay on the node, in milliseconds.",
     },
     Key {
         name: "max.compaction.lag.ms",
@@ -178,7 +181,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(1, i64::MAX),
         support: Honoured,
         broker_name: "log.cleaner.max.compaction.lag.ms",
-        doc: "How long a record may stay uncompacted, ms.",
+        doc: "Maximum time that a record stays uncompacted, in milliseconds.",
     },
     Key {
         name: "max.message.bytes",
@@ -187,7 +190,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, MAX32),
         support: Honoured,
         broker_name: "message.max.bytes",
-        doc: "Largest record batch that is taken, bytes after compression.",
+        doc: "Maximum size of a record batch in bytes, after compression.",
     },
     Key {
         name: "message.timestamp.after.max.ms",
@@ -196,7 +199,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Honoured,
         broker_name: "log.message.timestamp.after.max.ms",
-        doc: "How far a record's timestamp may be ahead of the broker, ms.",
+        doc: "How far a record's timestamp may be ahead of the broker, in milliseconds.",
     },
     Key {
         name: "message.timestamp.before.max.ms",
@@ -205,7 +208,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Honoured,
         broker_name: "log.message.timestamp.before.max.ms",
-        doc: "How far a record's timestamp may be behind the broker, ms.",
+        doc: "How far a record's timestamp may be behind the broker, in milliseconds.",
     },
     Key {
         name: "message.timestamp.type",
@@ -214,7 +217,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: OneOf(&["CreateTime", "LogAppendTime"]),
         support: Honoured,
         broker_name: "log.message.timestamp.type",
-        doc: "Whether a record keeps the producer's time or gets the time of append.",
+        doc: "Whether a record keeps the producer's timestamp or gets the time at which the broker appends it.",
     },
     Key {
         name: "min.cleanable.dirty.ratio",
@@ -223,7 +226,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Fraction(0.0, 1.0),
         support: Honoured,
         broker_name: "log.cleaner.min.cleanable.ratio",
-        doc: "Share of uncompacted bytes from which on a log is compacted, if so much of it goes, or half.",
+        doc: "Fraction of uncompacted bytes at which a log becomes eligible for compaction. Compaction runs if it \
+              would free this fraction of the log or half of the log, whichever is less.",
     },
     Key {
         name: "min.compaction.lag.ms",
@@ -232,7 +236,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Honoured,
         broker_name: "log.cleaner.min.compaction.lag.ms",
-        doc: "How long a record stays uncompacted at least, ms.",
+        doc: "Minimum time that a record stays uncompacted, in milliseconds.",
     },
     Key {
         name: "min.insync.replicas",
@@ -241,7 +245,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(1, MAX32),
         support: Kept("an acknowledged record is always on a majority of the replicas."),
         broker_name: "min.insync.replicas",
-        doc: "Replicas that must have a record before it is acknowledged.",
+        doc: "Number of replicas that must store a record before it is acknowledged.",
     },
     Key {
         name: "preallocate",
@@ -250,7 +254,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Any,
         support: Kept(NO_SEGMENTS),
         broker_name: "log.preallocate",
-        doc: "Whether segment files are made at full size.",
+        doc: "Whether segment files are preallocated.",
     },
     Key {
         name: "remote.log.copy.disable",
@@ -268,7 +272,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Any,
         support: Kept(LATER_TIERED),
         broker_name: "",
-        doc: "Whether disabling tiered storage deletes what is there.",
+        doc: "Whether disabling tiered storage deletes the remote data.",
     },
     Key {
         name: "remote.storage.enable",
@@ -286,7 +290,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(-1, i64::MAX),
         support: Honoured,
         broker_name: "log.retention.bytes",
-        doc: "Bytes of a partition before the oldest records are deleted; -1 is no limit.",
+        doc: "Size of a partition in bytes above which the oldest records are deleted. -1 means no limit.",
     },
     Key {
         name: "retention.ms",
@@ -295,7 +299,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(-1, i64::MAX),
         support: Honoured,
         broker_name: "log.retention.ms",
-        doc: "How long records are kept, ms; -1 is for ever.",
+        doc: "How long records are kept, in milliseconds. -1 means no limit.",
     },
     Key {
         name: "segment.bytes",
@@ -304,7 +308,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(14, MAX32),
         support: Honoured,
         broker_name: "log.segment.bytes",
-        doc: "Bytes between two places up to which old records can be deleted, at most 16 MiB and an eighth of retention.bytes.",
+        doc: "Size of a segment in bytes. Retention deletes whole segments. The effective value is at most 16 MiB, and \
+              at most an eighth of retention.bytes.",
     },
     Key {
         name: "segment.index.bytes",
@@ -313,7 +318,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(4, MAX32),
         support: Kept(NO_SEGMENTS),
         broker_name: "log.index.size.max.bytes",
-        doc: "Bytes of the index of a segment.",
+        doc: "Size of a segment's index in bytes.",
     },
     Key {
         name: "segment.jitter.ms",
@@ -322,7 +327,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(0, i64::MAX),
         support: Kept(NO_SEGMENTS),
         broker_name: "log.roll.jitter.ms",
-        doc: "Random part of the time between two segment files, ms.",
+        doc: "Random jitter of the interval between segment files, in milliseconds.",
     },
     Key {
         name: "segment.ms",
@@ -331,7 +336,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         rule: Range(1, i64::MAX),
         support: Honoured,
         broker_name: "log.roll.ms",
-        doc: "Time between two places up to which old records can be deleted, ms, at most an eighth of retention.ms.",
+        doc: "Time span of a segment, in milliseconds. Retention deletes whole segments. The effective value is at \
+              most an eighth of retention.ms.",
     },
     Key {
         name: "unclean.leader.election.enable",

@@ -11,6 +11,9 @@ pub const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiration.ms";
 
 #[rustfmt::skip]
 pub(super) const TRANSACTION_KEYS: &[Key] = &[
-    key(LATE_END_GUARD, Boolean, "true", Any, Honoured, "Whether a transaction's request of the older protocol must be repeated when it comes on a new connection, so that a late EndTxn cannot end the next transaction."),
-    key(TRANSACTIONAL_ID_EXPIRATION, Int, "604800000", Range(1, MAX_I32), Honoured, "How long an unused transactional id is kept, ms."),
+    key(LATE_END_GUARD, Boolean, "true", Any, Honoured,
+        "Whether a producer that uses the older transaction protocol must retry a transaction request that arrives on \
+         a new connection. This prevents a delayed EndTxn from ending the next transaction."),
+    key(TRANSACTIONAL_ID_EXPIRATION, Int, "604800000", Range(1, MAX_I32), Honoured,
+        "How long an unused transactional id is kept, in milliseconds."),
 ];

@@ -89,7 +89,7 @@ pub fn config(key: &str, value: &str) -> String {
 
 /// A setting's description without the unit of its bare number, since values are shown with their own.
 pub fn without_ms(description: &str) -> String {
-    description.replace(", ms.", ".").replace(", ms;", ";")
+    description.replace(", in milliseconds.", ".")
 }
 
 /// The value of an argument, with its unit.
