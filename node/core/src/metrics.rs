@@ -208,10 +208,18 @@ impl Sessions {
     }
 
     fn register(&self, registry: &mut Registry) {
-        registry.register("fetch_sessions", "Fetch sessions kept", self.kept.clone());
-        registry.register("fetch_session_partitions", "Partitions in fetch sessions", self.partitions.clone());
-        registry.register("fetch_sessions_evicted", "Ended to make room for another", self.evictions.clone());
-        registry.register("fetches", "Fetches by their use of sessions", self.fetches.clone());
+        registry.register("fetch_sessions", "Cached Kafka fetch sessions", self.kept.clone());
+        registry.register(
+            "fetch_session_partitions",
+            "Partitions in all cached Kafka fetch sessions",
+            self.partitions.clone(),
+        );
+        registry.register(
+            "fetch_sessions_evicted",
+            "Kafka fetch sessions evicted to make room for new sessions",
+            self.evictions.clone(),
+        );
+        registry.register("fetches", "Kafka fetch requests, by how they use fetch sessions", self.fetches.clone());
     }
 }
 
@@ -272,8 +280,14 @@ impl Collector for Store {
         };
         histogram("fsync", "Duration of writes with an fsync", Some(&Unit::Seconds), &stats.sync_us, US)?;
         histogram("write", "Duration of writes without an fsync", Some(&Unit::Seconds), &stats.write_us, US)?;
-        histogram("group_commit_bytes", "Bytes per write", None, &stats.batch_bytes, 1.0)?;
-        histogram("group_commit_submissions", "Submissions per write", None, &stats.batch_submissions, 1.0)?;
+        histogram("group_commit_bytes", "Bytes per write to the store", None, &stats.batch_bytes, 1.0)?;
+        histogram(
+            "group_commit_submissions",
+            "Storage requests combined per write",
+            None,
+            &stats.batch_submissions,
+            1.0,
+        )?;
         let mut counter = |name, help, value: &AtomicU64| {
             let counter = ConstCounter::new(value.load(Ordering::Relaxed));
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
@@ -284,7 +298,7 @@ impl Collector for Store {
         let cached = ConstGauge::new(stats.tail_bytes.load(Ordering::Relaxed) as i64);
         let descriptor = encoder.encode_descriptor(
             "tail_cache",
-            "Size of the tail cache",
+            "Size of the tail cache, which contains the newest log entries",
             Some(&Unit::Bytes),
             cached.metric_type(),
         )?;
@@ -327,10 +341,14 @@ impl Lags {
         registry.register_collector(Box::new(self.consumers.clone()));
         registry.register_collector(Box::new(self.transactions.clone()));
         let registry = registry.sub_registry_with_prefix("consumer_group");
-        registry.register("lag_records", "Records between the committed offset and the end", self.records.clone());
-        let seconds = "Age of the oldest unconsumed record in seconds; 0 without lag";
+        registry.register(
+            "lag_records",
+            "Consumer lag: records between the committed offset and the end of the partition",
+            self.records.clone(),
+        );
+        let seconds = "Consumer lag: age of the oldest unconsumed record in seconds, or 0 if there is none";
         registry.register("lag_seconds", seconds, self.seconds.clone());
-        registry.register("members", "Members of the group", self.members.clone());
+        registry.register("members", "Members of the consumer group", self.members.clone());
     }
 }
 
@@ -443,11 +461,15 @@ impl Metrics {
 
     fn register_requests(&mut self) {
         let registry = &mut self.registry;
-        registry.register_with_unit("request", "Request time by API", Unit::Seconds, self.requests.clone());
+        registry.register_with_unit("request", "Request latency by API", Unit::Seconds, self.requests.clone());
         registry.register("request_errors", "Error responses by API", self.request_errors.clone());
         registry.register("connections", "Open connections by listener", self.connections.clone());
-        registry.register("connections_refused", "Connections over the limit", self.connections_refused.clone());
-        registry.register("connections_failed", "Connections ended by an error", self.connections_failed.clone());
+        registry.register(
+            "connections_refused",
+            "Connections rejected because the connection limit was reached",
+            self.connections_refused.clone(),
+        );
+        registry.register("connections_failed", "Connections closed by an error", self.connections_failed.clone());
     }
 
     fn register_traffic(&mut self) {
@@ -468,36 +490,45 @@ impl Metrics {
         registry.register_with_unit("commit", "Raft commit latency", Unit::Seconds, storage.commit_seconds.clone());
         registry.register_with_unit(
             "append_queued",
-            "Bytes of appends that await their commit",
+            "Bytes of writes that are waiting to be committed",
             Unit::Bytes,
             storage.append_bytes_queued.clone(),
         );
         let (free, used) = (storage.disk_free_bytes.clone(), storage.disk_used_bytes.clone());
-        registry.register_with_unit("disk_free", "Free space on the data folder's disk", Unit::Bytes, free);
+        registry.register_with_unit("disk_free", "Free disk space for the data directory", Unit::Bytes, free);
         registry.register_with_unit("disk_used", "Disk space used by logs and tables", Unit::Bytes, used);
-        registry.register("batches_per_entry", "Batches proposed in one entry", storage.batches_per_entry.clone());
+        registry.register(
+            "batches_per_entry",
+            "Record batches per proposed Raft entry",
+            storage.batches_per_entry.clone(),
+        );
     }
 
     fn register_raft(&mut self) {
         let (registry, raft) = (&mut self.registry, &self.raft);
-        registry.register("raft_term", "Term by group", raft.term.clone());
-        registry.register("raft_leader", "Leading node by group, 0 if unknown", raft.leader.clone());
-        registry.register("raft_is_leader", "1 for groups that this node leads", raft.is_leader.clone());
+        registry.register("raft_term", "Current term of each Raft group", raft.term.clone());
+        registry.register("raft_leader", "Node id of each Raft group's leader, or 0 if unknown", raft.leader.clone());
+        registry.register("raft_is_leader", "1 if this node leads the Raft group", raft.is_leader.clone());
         registry.register("raft_elections", "Leader changes seen by this node", raft.elections.clone());
         registry.register(
             "under_replicated_partitions",
-            "Partitions led by this node that have a dead or lagging replica",
+            "Partitions led by this node that have a replica that is down or lagging",
             raft.under_replicated.clone(),
         );
-        registry.register("quiescent_groups", "Sleeping replicas of idle partitions", raft.quiescent.clone());
+        registry.register(
+            "quiescent_groups",
+            "Replicas of idle partitions that have paused their heartbeats",
+            raft.quiescent.clone(),
+        );
         registry.register(
             "quarantined_replicas",
-            "Replicas on this node that are out of service; /readyz says which, why and what to do",
+            "Replicas on this node that are out of service. /readyz lists them with the cause and the fix",
             raft.quarantined.clone(),
         );
         registry.register(
             "outgrown_replicas",
-            "Replicas here whose state is too large for a snapshot, so that their logs only grow; the log says which",
+            "Replicas on this node whose logs keep growing because their state is too large for a snapshot. The server \
+             log names them",
             raft.outgrown.clone(),
         );
         registry.register(
@@ -512,7 +543,7 @@ impl Metrics {
         );
         registry.register(
             "broken_invariants",
-            "Internal checks that failed since the node started; each is a bug",
+            "Internal checks that have failed since the node started. Each failure is a bug",
             raft.broken_invariants.clone(),
         );
         registry.register("actor_restarts", "Partition actors restarted after a failure", raft.actor_restarts.clone());

@@ -22,7 +22,7 @@ impl Collector for ArchiveAge {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let metric = encoder.encode_descriptor(
             "archive_age_seconds",
-            "Seconds since the archive was last whole and equal to the cluster; absent if that is unknown",
+            "Seconds since the archive (the continuous backup) was last complete and up to date. Absent if unknown",
             None,
             Gauge,
         )?;

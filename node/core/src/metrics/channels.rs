@@ -28,6 +28,10 @@ impl Channels {
         );
         registry.register("redis_subscribers", "Redis clients that have a subscription", self.subscribers.clone());
         registry.register("redis_published", "Messages that Redis clients have published", self.published.clone());
-        registry.register("redis_slow_clients", "Redis clients closed for not reading", self.slow_clients.clone());
+        registry.register(
+            "redis_slow_clients",
+            "Redis clients disconnected because they read too slowly",
+            self.slow_clients.clone(),
+        );
     }
 }

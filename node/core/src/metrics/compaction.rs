@@ -44,9 +44,23 @@ impl Compaction {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("compaction_passes", "Completed compaction passes", self.passes.clone());
         registry.register("compaction_abandoned", "Abandoned compaction passes", self.abandoned.clone());
-        registry.register("compaction_not_worth", "Passes that would move more than they free", self.not_worth.clone());
-        registry.register_with_unit("compaction_moved", "Bytes rewritten", Unit::Bytes, self.moved_bytes.clone());
-        registry.register_with_unit("compaction_freed", "Bytes freed", Unit::Bytes, self.freed_bytes.clone());
+        registry.register(
+            "compaction_not_worth",
+            "Compaction passes skipped because they would rewrite more bytes than they free",
+            self.not_worth.clone(),
+        );
+        registry.register_with_unit(
+            "compaction_moved",
+            "Bytes rewritten by compaction",
+            Unit::Bytes,
+            self.moved_bytes.clone(),
+        );
+        registry.register_with_unit(
+            "compaction_freed",
+            "Bytes freed by compaction",
+            Unit::Bytes,
+            self.freed_bytes.clone(),
+        );
         registry.register_with_unit(
             "compaction_dirty",
             "Uncompacted bytes in the logs that this node leads",
@@ -55,7 +69,7 @@ impl Compaction {
         );
         registry.register(
             "compaction_dirty_ratio_max",
-            "Highest uncompacted share among the logs that this node leads",
+            "Highest fraction of uncompacted bytes among the logs that this node leads",
             self.dirty_ratio_max.clone(),
         );
         registry.register_with_unit(

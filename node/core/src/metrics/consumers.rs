@@ -72,14 +72,14 @@ impl Collector for Consumers {
             let mut known = shown.rows.iter().filter_map(|(label, row)| Some((label, of(row)?)));
             known.try_for_each(|(label, figure)| ConstGauge::new(figure).encode(family.encode_family(label)?))
         };
-        let help = "Messages that wait for a consumer of any kind, or for its acknowledgement";
+        let help = "Messages that are waiting for delivery or acknowledgement, for consumers of any protocol";
         gauge("consumer_backlog_messages", help, |row| row.backlog.map(|count| count as f64))?;
-        let help = "Age of the oldest message of a consumer's backlog in seconds; 0 without one";
+        let help = "Age of the oldest message in a consumer's backlog in seconds, or 0 if there is none";
         gauge("consumer_lag_seconds", help, |row| row.lag_seconds)?;
-        let help = "Members of a group, workers of a queue, or consumers that a cursor knows";
+        let help = "Members of a group, consumers of a queue, or known consumers of a named cursor";
         gauge("consumer_members", help, |row| row.members.map(|count| count as f64))?;
 
-        let help = "Watchers and other ephemeral consumers, which the metrics of consumers leave out";
+        let help = "Watchers and other ephemeral consumers, which the other consumer metrics exclude";
         ConstGauge::new(shown.ephemeral).encode(encoder.encode_descriptor("ephemeral_consumers", help, None, Gauge)?)
     }
 }

@@ -68,15 +68,15 @@ impl Collector for Cursors {
                 _ => ConstGauge::new(i64::try_from(of(row)).unwrap_or(i64::MAX)).encode(family.encode_family(label)?),
             })
         };
-        count("cursor_messages_unread", "Messages that a named cursor has yet to hand out", Gauge, |row| row.unread)?;
-        count("cursor_messages_pending", "Messages handed out and not yet acknowledged", Gauge, |row| row.pending)?;
-        count("cursor_consumers", "Consumers that the cursor knows, connected or not", Gauge, |row| row.consumers)?;
-        count("cursor_lost", "Messages that retention or a trim took unread", Counter, |row| row.lost)?;
+        count("cursor_messages_unread", "Messages that a named cursor has not delivered yet", Gauge, |row| row.unread)?;
+        count("cursor_messages_pending", "Messages delivered and not yet acknowledged", Gauge, |row| row.pending)?;
+        count("cursor_consumers", "Consumers of the cursor, including disconnected ones", Gauge, |row| row.consumers)?;
+        count("cursor_lost", "Messages deleted by retention or a trim before delivery", Counter, |row| row.lost)?;
         count("cursor_dead", "Messages that reached the cursor's delivery limit", Counter, |row| row.dead)?;
-        let help = "Dead letters that have yet to reach the dead-letter topic";
+        let help = "Dead letters waiting to be written to the dead-letter topic";
         count("cursor_dead_letters_waiting", help, Gauge, |row| row.dead_waiting)?;
 
-        let help = "Age of the oldest unread or pending message in seconds; 0 without one";
+        let help = "Age of the oldest unread or pending message in seconds, or 0 if there is none";
         let mut family = encoder.encode_descriptor("cursor_lag_seconds", help, None, Gauge)?;
         let mut lags = rows.iter().filter_map(|(label, row)| Some((label, row.lag_seconds?)));
         lags.try_for_each(|(label, seconds)| ConstGauge::new(seconds).encode(family.encode_family(label)?))

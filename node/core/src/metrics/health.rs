@@ -45,13 +45,13 @@ pub struct Health {
 
 impl Health {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("node_info", "Always 1; the labels name this node and its cluster", self.info.clone());
-        registry.register("ready", "1 while /readyz answers 200", self.ready.clone());
-        let findings = "Nodes, links, partitions or topics with this finding, as this node sees the cluster";
+        registry.register("node_info", "Always 1. The labels identify this node and its cluster", self.info.clone());
+        registry.register("ready", "1 if the node is ready (/readyz returns 200)", self.ready.clone());
+        let findings = "Number of nodes, links, partitions or topics with this health finding, as seen by this node";
         registry.register("findings", findings, self.findings.clone());
-        let days_left = "Whole days until a certificate ends; absent without a certificate";
+        let days_left = "Whole days until a certificate expires. Absent if there is no certificate";
         registry.register("certificate_days_left", days_left, self.days_left.clone());
-        let refused = "Clients and requests refused for lack of TLS, a right login or a permission";
+        let refused = "Clients and requests rejected because they lack TLS, valid credentials or a permission";
         registry.register("access_refused", refused, self.refused.clone());
         registry.register_collector(Box::new(self.archive_age.clone()));
     }

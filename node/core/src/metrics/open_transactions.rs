@@ -65,13 +65,13 @@ impl Collector for OpenTransactions {
                 .iter()
                 .try_for_each(|(label, row)| ConstGauge::new(of(row)).encode(family.encode_family(label)?))
         };
-        gauge("open_transactions", "Open transactions, each counted in all of its partitions", |row| row.open as f64)?;
+        gauge("open_transactions", "Open transactions, counted once per partition", |row| row.open as f64)?;
         gauge("oldest_transaction_seconds", "Age of the oldest open transaction in seconds", |row| row.oldest_seconds)?;
-        gauge("unstable_records", "Records between the last stable offset and the end", |row| row.records as f64)?;
+        gauge("unstable_records", "Records after the last stable offset", |row| row.records as f64)?;
 
         let mut family = encoder.encode_descriptor(
             "long_transaction_seconds",
-            "Age in seconds of a transaction that is open for half of its timeout and at least a minute",
+            "Age in seconds of a transaction that has been open for half of its timeout and for at least a minute",
             None,
             Gauge,
         )?;

@@ -70,7 +70,11 @@ impl Queues {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("unroutable", "Messages that no queue got", self.unroutable.clone());
+        registry.register(
+            "unroutable",
+            "Published messages that were not routed to any queue",
+            self.unroutable.clone(),
+        );
         registry.register_collector(Box::new(Page(self.rows.clone())));
     }
 }
@@ -90,7 +94,7 @@ impl Collector for Page {
         };
         gauge("queue_messages_ready", "Messages ready for delivery", |row| row.ready)?;
         gauge("queue_messages_unacked", "Messages delivered and not yet acknowledged", |row| row.unacked)?;
-        gauge("queue_messages_delayed", "Messages that wait for their delay or for a transaction", |row| row.delayed)?;
+        gauge("queue_messages_delayed", "Messages waiting for a delay or a transaction to end", |row| row.delayed)?;
         gauge("queue_consumers", "Consumers of the queue", |row| row.consumers)?;
         let mut counter = |name, help, of: fn(&QueueRow) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
@@ -98,7 +102,7 @@ impl Collector for Page {
                 ConstCounter::new(of(row)).encode(family.encode_family(&[("queue", &**queue), ("vhost", vhost)])?)
             })
         };
-        counter("queue_published", "Messages ever published, by Kafka clients too", |row| row.published)?;
+        counter("queue_published", "Messages published, including those from Kafka clients", |row| row.published)?;
         counter("queue_delivered", "Deliveries since this node became the leader", |row| row.delivered)?;
         counter("queue_redelivered", "Deliveries marked as redelivered", |row| row.redelivered)?;
         let (name, help) = ("queue_oldest_unacked", "Age of the oldest unacknowledged delivery");
@@ -107,7 +111,7 @@ impl Collector for Page {
             ConstGauge::new(row.oldest_unacked_seconds)
                 .encode(family.encode_family(&[("queue", &**queue), ("vhost", vhost)])?)
         })?;
-        let help = "Messages that died, by reason; without a dead-letter exchange they are dropped";
+        let help = "Messages dead-lettered, by reason. If the queue has no dead-letter exchange, they are dropped";
         let mut family = encoder.encode_descriptor("queue_dead", help, None, MetricType::Counter)?;
         rows.iter().try_for_each(|((vhost, queue), row)| {
             row.dead.iter().try_for_each(|(reason, count)| {

@@ -22,15 +22,23 @@ impl Subjects {
         );
         registry.register(
             "nats_interests",
-            "Entries that all nodes have in the table of subjects",
+            "Entries in this node's table of the subjects that clients of all nodes subscribe to",
             self.interests.clone(),
         );
         registry.register("nats_published", "Messages that NATS clients have published", self.published.clone());
-        registry.register("nats_dropped", "Messages that may not have reached another node", self.dropped.clone());
-        registry.register("nats_slow_consumers", "NATS clients closed for not reading", self.slow_consumers.clone());
+        registry.register(
+            "nats_dropped",
+            "NATS messages that may have been lost on the way to another node",
+            self.dropped.clone(),
+        );
+        registry.register(
+            "nats_slow_consumers",
+            "NATS clients disconnected because they read too slowly",
+            self.slow_consumers.clone(),
+        );
         registry.register(
             "nats_refused",
-            "Publishes refused because their stream has no majority",
+            "NATS publishes rejected because their stream has no quorum",
             self.refused.clone(),
         );
     }

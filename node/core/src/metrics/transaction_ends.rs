@@ -23,7 +23,7 @@ impl TransactionEnds {
         );
         registry.register(
             "transactions_timed_out",
-            "Transactions that this node has aborted for their timeout",
+            "Transactions that this node has aborted because they timed out",
             self.timed_out.clone(),
         );
     }

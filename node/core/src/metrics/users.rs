@@ -45,7 +45,7 @@ impl Users {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("user_received_bytes", "Bytes received from a user's clients", self.received.clone());
         registry.register("user_sent_bytes", "Bytes sent to a user's clients", self.sent.clone());
-        let throttled = "Seconds for which quotas have delayed a user's connections, added up";
+        let throttled = "Total seconds for which quotas have throttled a user's connections";
         registry.register("user_throttled_seconds", throttled, self.throttled.clone());
     }
 }
