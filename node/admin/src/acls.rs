@@ -15,27 +15,29 @@ use super::problem::{InBody, InQuery, Problem};
 use super::security::Changed;
 use crate::gathered::GatheredJson;
 
-/// One of Kafka's ACLs.
+/// A Kafka ACL.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AclEntry {
     /// `User:NAME`, or `User:*` for every user.
     pub principal: String,
-    /// Such as `read`, `write`, `create`, `delete`, `alter`, `describe`, `describe-configs`, `alter-configs` or `all`.
+    /// The operation, such as `read`, `write`, `create`, `delete`, `alter`, `describe`, `describe-configs`,
+    /// `alter-configs` or `all`.
     #[schema(value_type = String)]
     pub operation: Operation,
-    /// `topic`, `group`, `cluster`, or `vhost` for the streams of a virtual host. Kafka's other types are kept too.
+    /// The resource type: `topic`, `group`, `cluster`, or `vhost` for the streams of a virtual host. The other Kafka
+    /// resource types are also stored.
     #[schema(value_type = String)]
     pub kind: Kind,
-    /// The name of the resource, or `*` for every one. That of the cluster is `kafka-cluster`.
+    /// The name of the resource, or `*` for all resources of the type. The cluster's name is `kafka-cluster`.
     pub name: String,
-    /// The ACL is for every name that begins with `name`.
+    /// Whether the ACL applies to every name that starts with `name`.
     #[serde(default)]
     pub prefix: bool,
-    /// The client's IP address. The default is `*`, every one.
+    /// The client's IP address. The default is `*`, which matches every address.
     #[serde(default = "any")]
     pub host: String,
-    /// The ACL refuses, whatever another one allows.
+    /// Whether the ACL denies the operation. A deny ACL overrides every allow ACL.
     #[serde(default)]
     pub deny: bool,
 }
@@ -44,54 +46,57 @@ fn any() -> String {
     ANY.to_owned()
 }
 
-/// What becomes of requests that no rule allows.
+/// The authorization mode, which decides what happens to requests that no ACL or grant allows.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mode {
-    /// `open` serves them, `watch` serves and lists them, and `closed` refuses them and requires logins.
+    /// `open` disables authorization. `watch` allows unauthorized requests and lists them. `closed` denies them, and
+    /// also requires authentication.
     #[schema(value_type = String)]
     mode: Authorization,
-    /// Closes although clients would be refused.
+    /// Enable authorization even if clients would be denied access.
     #[serde(default)]
     force: bool,
 }
 
-/// A right of a user.
+/// A permission to check.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct Question {
     /// The name of the user.
     user: String,
-    /// As in an ACL, or `configure`.
+    /// The operation to check: any ACL operation, or `configure`.
     #[param(value_type = String)]
     operation: Operation,
-    /// `topic`, `group`, `cluster`, `vhost`, `queue` or `exchange`.
+    /// The resource type: `topic`, `group`, `cluster`, `vhost`, `queue` or `exchange`.
     #[param(value_type = String)]
     kind: Kind,
-    /// The name of the resource. The cluster needs none.
+    /// The name of the resource. Omit it for the cluster.
     name: Option<String>,
-    /// The virtual host of a queue, of an exchange, or of a stream that is asked for as a topic. The default is `/`.
+    /// The virtual host of the queue or exchange, or of a stream that is checked as a `topic`. The default is `/`.
     vhost: Option<String>,
-    /// A routing key of the exchange. With `write`, the logs that it leads to count too.
+    /// A routing key for the exchange. With `write`, the queues and other logs that the key routes to are also checked.
     key: Option<String>,
-    /// The client's IP address. Without one, only the ACLs for every host count.
+    /// The client's IP address. If omitted, only the ACLs that apply to every host are checked.
     #[param(value_type = Option<String>)]
     host: Option<IpAddr>,
 }
 
-/// The ACLs
+/// Lists the ACLs
 #[utoipa::path(get, path = "/v1/acls", tag = "security", operation_id = "list_acls",
     responses((status = 200, description = "The ACLs, sorted by resource", body = Vec<AclEntry>),
-        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The caller is not an administrator", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<AclEntry>> {
     Json(rooms.image().security().rules.acls().iter().map(|acl| Acl::clone(acl).into()).collect())
 }
 
-/// Adds ACLs; succeeds for those that exist
+/// Adds ACLs; an ACL that already exists is not an error
 #[utoipa::path(post, path = "/v1/acls", tag = "security", operation_id = "add_acls", request_body = Vec<AclEntry>,
     responses((status = 200, description = "The ACLs exist", body = Changed),
-        (status = "default", description = "The first ACL that is refused; the others are changed all the same", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The error of the first rejected ACL; the other changes are still applied",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn add(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -104,10 +109,11 @@ pub async fn add(
     Ok(Json(Changed { lagging: rooms.cluster.secure_all(&caller, changes).await? }))
 }
 
-/// Removes ACLs, and ends what only they allowed
+/// Removes ACLs; connected clients lose the access that only these ACLs allowed
 #[utoipa::path(delete, path = "/v1/acls", tag = "security", operation_id = "remove_acls", request_body = Vec<AclEntry>,
     responses((status = 200, description = "The ACLs are removed", body = Changed),
-        (status = "default", description = "The first ACL that is refused; the others are changed all the same", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The error of the first rejected ACL; the other changes are still applied",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -117,10 +123,11 @@ pub async fn remove(
     Ok(Json(Changed { lagging: rooms.cluster.secure_all(&caller, changes).await? }))
 }
 
-/// Sets what becomes of requests that no ACL or grant allows
+/// Sets the authorization mode
 #[utoipa::path(post, path = "/v1/acls/mode", tag = "security", operation_id = "set_authorization", request_body = Mode,
     responses((status = 200, description = "The mode is set", body = Changed),
-        (status = "default", description = "With 409, `causes` lists what closing would refuse", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "With status 409, `causes` lists the requests that would be denied",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn set_mode(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -129,19 +136,23 @@ pub async fn set_mode(
     Ok(Json(Changed { lagging: rooms.cluster.set_authorization(&caller, wanted.mode, wanted.force).await? }))
 }
 
-/// What clients have asked for and a closed cluster refuses, each with the command that allows it
+/// Lists the permissions that clients have needed and do not have, with the commands that add them
 #[utoipa::path(get, path = "/v1/acls/missing", tag = "security", operation_id = "list_missing_rights",
-    responses((status = 200, description = "What is missing since the cluster was last open, sorted by user", body = Vec<MissingRight>,
-        headers(("flotilla-incomplete" = String, description = "Present if a node does not answer, and names it"))),
-        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200,
+        description = "The permissions found missing since the mode was last `open`, sorted by user",
+        body = Vec<MissingRight>,
+        headers(("flotilla-incomplete" = String, description = "Names the nodes that do not respond, if any"))),
+        (status = "default", description = "The caller is not an administrator", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn missing(State(rooms): State<Rooms>) -> GatheredJson<MissingRight> {
     GatheredJson(rooms.cluster.missing_rights().await)
 }
 
-/// Whether a closed cluster allows a user something, and which rule decides
+/// Checks whether a user may perform an operation when authorization is enabled, and explains the decision
 #[utoipa::path(get, path = "/v1/acls/check", tag = "security", operation_id = "check_right", params(Question),
     responses((status = 200, description = "The decision", body = Decision),
-        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The caller is not an administrator", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn check(State(rooms): State<Rooms>, InQuery(asked): InQuery<Question>) -> Json<Decision> {
     let resource = Resource::named(
         asked.kind,

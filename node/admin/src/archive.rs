@@ -13,13 +13,13 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, Problem};
 
-/// What is left out stays as it was last set, or gets its default.
+/// The schedule of the archive (the continuous backup). An omitted field keeps its previous value, or gets its default.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveSchedule {
-    /// The interval between two points: a minute by default, and at least 10 seconds.
+    /// The interval between recovery points. The default is one minute, and the minimum is 10 seconds.
     every_ms: Option<u64>,
-    /// How far back the points reach, at least: 7 days by default.
+    /// The minimum time for which recovery points are kept. The default is 7 days.
     keep_ms: Option<u64>,
 }
 
@@ -38,17 +38,19 @@ impl From<ArchiverError> for Problem {
     }
 }
 
-/// Whether the archive is on, and how old it is
+/// Returns the status and age of the archive (the continuous backup)
 #[utoipa::path(get, path = "/v1/archive", tag = "backups", operation_id = "describe_archive",
     responses((status = 200, description = "The state of the archive", body = ArchiveStatus)))]
 pub async fn status(State(rooms): State<Rooms>) -> Json<ArchiveStatus> {
     Json(rooms.archiver.status().await)
 }
 
-/// Turns the archive on or changes its schedule, once each running node with a place has tried that place
+/// Enables the archive or changes its schedule, after each running node with an archive location has tested it
 #[utoipa::path(put, path = "/v1/archive", tag = "backups", operation_id = "turn_archive_on", request_body = ArchiveSchedule,
-    responses((status = 200, description = "The archive is on", body = ArchiveStatus),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The archive is enabled", body = ArchiveStatus),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn on(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -60,10 +62,12 @@ pub async fn on(
     Ok(Json(rooms.archiver.status().await))
 }
 
-/// Turns the archive off, and leaves what is stored
+/// Disables the archive and keeps the existing recovery points
 #[utoipa::path(delete, path = "/v1/archive", tag = "backups", operation_id = "turn_archive_off", request_body = Object,
-    responses((status = 200, description = "The archive is off", body = ArchiveStatus),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The archive is disabled", body = ArchiveStatus),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn off(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -73,10 +77,12 @@ pub async fn off(
     Ok(Json(rooms.archiver.status().await))
 }
 
-/// Asks for a point with everything acknowledged before this request, and does not wait for it
+/// Requests a recovery point that contains all writes acknowledged so far, and returns without waiting for it
 #[utoipa::path(post, path = "/v1/archive/points", tag = "backups", operation_id = "request_archive_point", request_body = Object,
-    responses((status = 200, description = "The round to wait for in the state of the archive", body = RoundTicket),
-        (status = "default", description = "The archive is off, or has no archiver", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The backup attempt (round) to wait for in the archive status",
+        body = RoundTicket),
+        (status = "default", description = "The archive is disabled, or no node can upload it", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn now(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

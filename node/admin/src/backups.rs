@@ -26,11 +26,12 @@ impl From<BackupError> for Problem {
     }
 }
 
-/// Begins a backup: this node acknowledges nothing until it is resumed, for two seconds at most
+/// Starts a backup by pausing this node's acknowledgements until the resume request, for at most two seconds
 #[utoipa::path(post, path = "/v1/backups/{id}/pause", tag = "backups", operation_id = "pause_for_backup",
-    params(("id" = u64, Path, description = "A random number that names the backup")), request_body = Object,
+    params(("id" = u64, Path, description = "A random number that identifies the backup")), request_body = Object,
     responses((status = 200, description = "The node is paused", body = Object),
-        (status = "default", description = "No backup began", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The backup did not start", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn pause(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -41,11 +42,12 @@ pub async fn pause(
     Ok(Json(json!({})))
 }
 
-/// Ends the pause of a backup
+/// Resumes acknowledgements after the pause for a backup
 #[utoipa::path(post, path = "/v1/backups/{id}/resume", tag = "backups", operation_id = "resume_for_backup",
-    params(("id" = u64, Path, description = "The id that the pause was given")), request_body = Object,
+    params(("id" = u64, Path, description = "The backup id from the pause request")), request_body = Object,
     responses((status = 200, description = "The position of each replica during the pause", body = NodeCut),
-        (status = "default", description = "The pause had ended", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The pause had already ended", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn resume(
     State(rooms): State<Rooms>,
     InPath(id): InPath<u64>,
@@ -54,11 +56,13 @@ pub async fn resume(
     Ok(Json(rooms.backups.resume(id).await?))
 }
 
-/// Lets this node's replica stand in for one that a backup has lost
+/// Continues a backup from this node's replica when the original replica has become unavailable
 #[utoipa::path(post, path = "/v1/backups/{id}/rafts/{group}", tag = "backups", operation_id = "stand_in_for_backup",
-    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group")),
+    params(("id" = u64, Path, description = "The backup id from the pause request"), ("group" = u32, Path,
+        description = "The Raft group")),
     request_body = Indexes,
-    responses((status = 200, description = "The indexes to read, which may begin earlier than asked", body = Indexes),
+    responses((status = 200, description = "The indexes to read, which can start earlier than requested",
+        body = Indexes),
         (status = "default", description = "The node lacks some of the entries", body = Problem, content_type = "application/problem+json")))]
 pub async fn stand_in(
     State(rooms): State<Rooms>,
@@ -68,9 +72,10 @@ pub async fn stand_in(
     Ok(Json(rooms.backups.stand_in(id, GroupId(group), wanted)?))
 }
 
-/// A piece of a replica as it was during the pause
+/// Reads part of a replica as it was during the pause
 #[utoipa::path(get, path = "/v1/backups/{id}/rafts/{group}/{index}", tag = "backups", operation_id = "read_backup",
-    params(("id" = u64, Path, description = "The id that the pause was given"), ("group" = u32, Path, description = "The Raft group"),
+    params(("id" = u64, Path, description = "The backup id from the pause request"), ("group" = u32, Path,
+        description = "The Raft group"),
         ("index" = u64, Path, description = "The first Raft index to return")),
     responses((status = 200, description = "One or more whole frames of the copy", content_type = "application/octet-stream"),
         (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
@@ -84,8 +89,9 @@ pub async fn read(
 
 /// Ends a backup, so that retention frees disk space again
 #[utoipa::path(delete, path = "/v1/backups/{id}", tag = "backups", operation_id = "end_backup",
-    params(("id" = u64, Path, description = "The id that the pause was given")),
-    responses((status = 200, description = "The node keeps nothing for the backup", body = Object)))]
+    params(("id" = u64, Path, description = "The backup id from the pause request")),
+    responses((status = 200, description = "The node has released the data that it kept for the backup",
+        body = Object)))]
 pub async fn end(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Json<Value> {
     rooms.backups.end(id);
     Json(json!({}))

@@ -8,7 +8,7 @@ use node_core::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 
-/// The settings of the cluster
+/// Lists the cluster settings
 #[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "The settings, sorted by key", body = Vec<Setting>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
     Json(rooms.cluster.settings())
@@ -17,7 +17,8 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
 /// Changes settings of the cluster, or of one node
 #[utoipa::path(post, path = "/v1/configs", tag = "cluster", request_body = SettingsChange,
     responses((status = 200, description = "The settings whose value changed", body = Vec<SettingChanged>),
-        (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "A key or a value is rejected; nothing is changed", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn change(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -26,22 +27,23 @@ pub async fn change(
     Ok(Json(rooms.cluster.change_settings(&caller, change).await?))
 }
 
-/// The latest changes of settings, including those of topics
+/// Lists recent changes to settings, including topic configs
 #[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The changes, newest first", body = Vec<SettingChanged>)))]
 pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
     Json(rooms.cluster.settings_changes())
 }
 
-/// The features of the cluster, with their levels
+/// Lists the cluster's features and their levels
 #[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "The features, sorted by name", body = Vec<FeatureReport>)))]
 pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
     Json(rooms.cluster.features())
 }
 
-/// Raises or lowers features
+/// Raises or lowers feature levels
 #[utoipa::path(post, path = "/v1/features", tag = "cluster", request_body = FeatureChange,
     responses((status = 200, description = "The features with their new levels", body = Vec<FeatureReport>),
-        (status = "default", description = "A level is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "A level is rejected; nothing is changed", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn change_features(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -12,18 +12,20 @@ use super::gathered::GatheredJson;
 use super::operations::Nothing;
 use super::problem::{InPath, InQuery, Problem};
 
-/// Widens the list of connections.
+/// Which connections to list.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct Protocols {
-    /// List the connections of all protocols, also those that have yet to log in. The default is AMQP's alone.
+    /// List the connections of all protocols, including connections that have not authenticated yet. By default, only
+    /// AMQP connections are listed.
     all: Option<bool>,
 }
 
-/// The client connections of all nodes
+/// Lists the client connections of all nodes
 #[utoipa::path(get, path = "/v1/connections", tag = "nodes", params(Protocols),
     responses((status = 200, description = "The connections, sorted by name", body = Vec<ClientReport>,
-        headers(("flotilla-incomplete" = String, description = "Present if the list lacks connections of a node, and names it")))))]
+        headers(("flotilla-incomplete" = String,
+            description = "Names the nodes whose connections are missing, if any")))))]
 pub async fn connections(
     State(rooms): State<Rooms>,
     InQuery(wanted): InQuery<Protocols>,
@@ -35,7 +37,8 @@ pub async fn connections(
 /// Closes a client's connection, of any protocol and on any node
 #[utoipa::path(delete, path = "/v1/connections/{name}", tag = "nodes", params(("name" = String, Path, description = "The connection's name")),
     responses((status = 200, description = "The node closes the connection", body = Nothing),
-        (status = "default", description = "No node that answers has the connection", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The connection was not found on any responding node", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn close_connection(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

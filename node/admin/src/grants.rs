@@ -11,7 +11,8 @@ use utoipa::ToSchema;
 use super::problem::{InBody, Problem};
 use super::security::Changed;
 
-/// A user's regular expressions in one virtual host. Each matches anywhere in a name; the empty one matches nothing.
+/// A grant: a user's permissions in one virtual host, as regular expressions. An expression can match anywhere in a
+/// name. An empty expression matches nothing.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GrantEntry {
@@ -19,13 +20,13 @@ pub struct GrantEntry {
     pub user: String,
     /// The virtual host. The default is `/`.
     pub vhost: Option<String>,
-    /// If set, the expressions are for the routing keys of this topic exchange.
+    /// If set, the expressions apply to the routing keys of this topic exchange.
     pub exchange: Option<String>,
-    /// What the user may declare and delete.
+    /// The queues and exchanges that the user may declare and delete.
     pub configure: Option<String>,
-    /// Where the user may publish to, and what it may bind.
+    /// The exchanges that the user may publish to, and the queues that the user may bind.
     pub write: Option<String>,
-    /// What the user may consume and purge, and bind to.
+    /// The queues that the user may consume from and purge, and the exchanges that the user may bind to.
     pub read: Option<String>,
 }
 
@@ -36,10 +37,11 @@ impl GrantEntry {
     }
 }
 
-/// The grants
+/// Lists the grants (virtual host permissions)
 #[utoipa::path(get, path = "/v1/grants", tag = "security", operation_id = "list_grants",
     responses((status = 200, description = "The grants, sorted by user and virtual host", body = Vec<GrantEntry>),
-        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The caller is not an administrator", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
     let entry = |Grant { place, configure, write, read }| GrantEntry {
         configure: place.exchange.is_none().then_some(configure),
@@ -52,10 +54,12 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
     Json(rooms.image().security().rules.grants().iter().map(|grant| entry(Grant::clone(grant))).collect())
 }
 
-/// Sets expressions of a grant; those that are left out stay as they are, or are empty in a new grant
+/// Sets a grant's expressions; omitted expressions do not change, or are empty in a new grant
 #[utoipa::path(post, path = "/v1/grants", tag = "security", operation_id = "set_grant", request_body = GrantEntry,
     responses((status = 200, description = "The grant is set", body = Changed),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn set(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -79,10 +83,12 @@ pub async fn set(
     Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::PutGrant(grant)).await? }))
 }
 
-/// Removes a whole grant, and ends what it allowed
+/// Removes an entire grant; connected clients lose the access that it allowed
 #[utoipa::path(delete, path = "/v1/grants", tag = "security", operation_id = "remove_grant", request_body = GrantEntry,
     responses((status = 200, description = "The grant is removed", body = Changed),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

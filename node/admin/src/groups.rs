@@ -17,19 +17,20 @@ use super::problem::{InBody, InPath, Problem};
 use super::topics::{self, TopicConfigsChange};
 use crate::gathered::GatheredJson;
 
-/// Where a group reads next.
+/// The position to reset a group's offsets to.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GroupReset {
-    /// `earliest`, `latest`, an offset such as `1500`, `-5` for the last five records, a time ago such as `2h`, or a
-    /// time such as `2026-01-31T12:00Z` or `@` and ms since 1970.
+    /// The new position: `earliest`, `latest`, an offset such as `1500`, `-5` for the last five records, an age such as
+    /// `2h`, a time such as `2026-01-31T12:00Z`, or `@` followed by ms since 1970.
     position: String,
-    /// The topic; a group that does not exist is then created. The default is wherever the group has offsets.
+    /// The topic to reset. If a topic is given, a group that does not exist is created. The default is every topic in
+    /// which the group has offsets.
     topic: Option<String>,
-    /// Only these partitions. The default is all.
+    /// Reset only these partitions. The default is all partitions.
     #[serde(default)]
     partitions: Vec<usize>,
-    /// Only report the new offsets.
+    /// Report the new offsets without committing them.
     #[serde(default)]
     dry_run: bool,
 }
@@ -44,26 +45,28 @@ pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> 
     }
 }
 
-/// The consumer groups, with the lag of each in records and seconds
-#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200, description = "The groups of the coordinators that answer, sorted by id", body = Vec<ShownGroup>,
-    headers(("flotilla-incomplete" = String, description = "Present if groups may be missing, and says why")))))]
+/// Lists the consumer groups with their lag in records and seconds
+#[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200,
+    description = "The groups of the coordinators that respond, sorted by id", body = Vec<ShownGroup>,
+    headers(("flotilla-incomplete" = String, description = "Present if groups may be missing; contains the reason")))))]
 pub async fn list(State(rooms): State<Rooms>) -> GatheredJson<ShownGroup> {
     let Gathered { rows, lacks } = rooms.groups.gather_groups().await;
     GatheredJson(Gathered { rows: rows.into_iter().map(ShownGroup::from).collect(), lacks })
 }
 
-/// One consumer group, with its lag in records and seconds
+/// Returns a consumer group with its lag in records and seconds
 #[utoipa::path(get, path = "/v1/groups/{group}", operation_id = "describe_group", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     responses((status = 200, description = "The group as its coordinator sees it", body = ShownGroup),
-        (status = "default", description = "There is no such group, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "There is no such group, or its coordinator does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn describe(State(rooms): State<Rooms>, InPath(group): InPath<String>) -> Result<Json<ShownGroup>, Problem> {
     Ok(Json(find(&rooms, &group).await?.into()))
 }
 
-/// Makes a consumer group rebalance, though nothing has changed in it
+/// Triggers a rebalance of a consumer group
 #[utoipa::path(post, path = "/v1/groups/{group}/rebalance", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     request_body = Trial,
-    responses((status = 200, description = "The rebalance has begun, or the dry run has passed", body = Rebalanced),
+    responses((status = 200, description = "The rebalance has started, or the dry run has passed", body = Rebalanced),
         (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
     State(rooms): State<Rooms>,
@@ -75,11 +78,12 @@ pub async fn rebalance(
     Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
 }
 
-/// Changes configs of a group, which need not exist
+/// Changes a group's configs; the group does not have to exist yet
 #[utoipa::path(post, path = "/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     request_body = TopicConfigsChange,
     responses((status = 200, description = "The configs whose value changed", body = Vec<SettingChanged>),
-        (status = "default", description = "A key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "A key or a value is rejected; nothing is changed", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn change_group_configs(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -93,7 +97,9 @@ pub async fn change_group_configs(
 #[utoipa::path(post, path = "/v1/groups/{group}/reset", tag = "groups", params(("group" = String, Path, description = "The group's id")),
     request_body = GroupReset,
     responses((status = 200, description = "The offsets are committed, or the dry run has passed", body = Vec<OffsetMove>),
-        (status = "default", description = "The group has members, the offset is past the end, or something named does not exist", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "The group has members, the offset is past the end, or a requested resource does not exist",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn reset_group(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -62,7 +62,7 @@ fn led_by(moved: Result<NodeId, TransferError>) -> Result<Json<LedBy>, Problem> 
     }
 }
 
-/// The members of the controller's group, as its leader sees them
+/// Lists the members of the controller quorum, as its leader sees them
 #[utoipa::path(get, path = "/v1/quorum", tag = "leaders",
     responses((status = 200, description = "The members, voters first", body = Quorum),
         (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]

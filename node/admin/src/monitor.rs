@@ -15,7 +15,7 @@ use super::problem::{InQuery, Problem};
 use super::views::{ArchiveHealth, FindingView, Health};
 use super::{groups, queues, topics};
 
-/// Whose history to report: that of one topic, group or queue, or else that of the cluster.
+/// The topic, group or queue whose history to report. The default is the whole cluster.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
@@ -28,7 +28,7 @@ pub struct WhichHistory {
     queue: Option<String>,
     /// The virtual host of the queue. The default is `/`.
     vhost: Option<String>,
-    /// How far the history reaches back. The default is `hour`.
+    /// The period that the history covers. The default is `hour`.
     #[param(inline)]
     span: Span,
 }
@@ -38,13 +38,13 @@ pub struct WhichHistory {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct WhichConsumers {
-    /// Only the consumers of this stream, queue or topic.
+    /// List only the consumers of this stream, queue or topic.
     log: Option<String>,
     /// The virtual host of `log`. The default is `/`.
     vhost: Option<String>,
 }
 
-/// Something that needs an operator's attention.
+/// A health finding about the cluster or about a consumer.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Attention {
@@ -55,17 +55,17 @@ pub enum Attention {
 /// Rates and backlogs over time.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HistoryReport {
-    /// The time of the first point, in ms since 1970; null without points.
+    /// The time of the first data point, in ms since 1970; null if there are no data points.
     first_ms: Option<i64>,
-    /// The time between two points, in ms.
+    /// The interval between data points, in ms.
     step_ms: i64,
-    /// The points, oldest first.
+    /// The data points, oldest first.
     points: Vec<Point>,
-    /// Whether a node's share is missing or a leader did not answer within the span, so that some figures are too low.
+    /// Whether some values are too low, because a node's data is missing or a leader did not respond during the period.
     partial: bool,
 }
 
-/// Whether the cluster is healthy, with what to do if not
+/// Reports whether the cluster is healthy, with advice for each finding
 #[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes and partitions", body = Health)))]
 pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
     let (findings, archive) = tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()));
@@ -74,18 +74,22 @@ pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
     Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings, archive })
 }
 
-/// What needs attention in the cluster now
-#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200, description = "The findings, the gravest first; empty if all is well", body = Vec<Attention>)))]
+/// Lists the current health findings
+#[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200,
+    description = "The findings, most severe first; empty if there are none", body = Vec<Attention>)))]
 pub async fn findings(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Vec<Attention>> {
     let survey = rooms.monitor.survey(&caller).await;
     let backlogs = survey.backlogs.into_iter().map(Attention::Backlog);
     Json(survey.findings.into_iter().map(Attention::Finding).chain(backlogs).collect())
 }
 
-/// The consumers of all protocols, with what waits for each
+/// Lists the consumers of all protocols with their backlogs
 #[utoipa::path(get, path = "/v1/consumers", tag = "health", params(WhichConsumers),
-    responses((status = 200, description = "Kafka's groups, the workers of queues, and the named cursors that the caller may see; the largest backlog first", body = Vec<ConsumerStatus>,
-        headers(("flotilla-incomplete" = String, description = "Present if consumers may be missing, and says why"))),
+    responses((status = 200,
+        description = "The Kafka groups, queues and named cursors that the caller may see, largest backlog first",
+        body = Vec<ConsumerStatus>,
+        headers(("flotilla-incomplete" = String,
+            description = "Present if consumers may be missing; contains the reason"))),
         (status = "default", description = "The log does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn list_consumers(
     State(rooms): State<Rooms>,
@@ -99,10 +103,12 @@ pub async fn list_consumers(
     Ok(GatheredJson(Gathered { rows, lacks }))
 }
 
-/// The rates and the backlog of the cluster, or of one topic, group or queue
+/// Returns the message rates and backlog over time, for the cluster or for one topic, group or queue
 #[utoipa::path(get, path = "/v1/history", tag = "health", params(WhichHistory),
-    responses((status = 200, description = "The history since the nodes started, within the span", body = HistoryReport),
-        (status = "default", description = "The subject does not exist, or several are named", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The history since the nodes started, within the requested period",
+        body = HistoryReport),
+        (status = "default", description = "The topic, group or queue does not exist, or more than one was given",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn history(
     State(rooms): State<Rooms>,
     InQuery(which): InQuery<WhichHistory>,

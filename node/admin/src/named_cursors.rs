@@ -23,7 +23,7 @@ use crate::gathered::GatheredJson;
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct WhichCursors {
-    /// Only the cursors of this stream, queue or topic.
+    /// List only the cursors of this stream, queue or topic.
     stream: Option<String>,
     /// The virtual host of `stream`. The default is `/`.
     vhost: Option<String>,
@@ -33,7 +33,7 @@ pub struct WhichCursors {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct Names {
-    /// The name of a stream or a queue, or else of a topic.
+    /// The name of the stream, queue or topic. A stream or queue takes precedence over a topic of the same name.
     stream: String,
     /// The name of the cursor.
     cursor: String,
@@ -73,21 +73,21 @@ pub struct NewCursor {
     from: Option<SeekTo>,
 }
 
-/// A change of a cursor's rules.
+/// A change to a cursor's settings (rules).
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CursorRules {
-    /// Values for `dead.letter.topic`, `delivery.limit`, `ordered.by` and `pins`. An empty value unsets its rule.
+    /// New values for `dead.letter.topic`, `delivery.limit`, `ordered.by` and `pins`. An empty value removes a setting.
     set: BTreeMap<String, String>,
 }
 
-/// Where a cursor goes on.
+/// The position to move a cursor to.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CursorSeek {
     /// The position of the next message.
     to: SeekTo,
-    /// Only say what would be done.
+    /// Report the result without moving the cursor.
     #[serde(default)]
     dry_run: bool,
 }
@@ -96,9 +96,9 @@ pub struct CursorSeek {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CursorRedrive {
-    /// The most messages to make unread again. The default is 1,000.
+    /// The maximum number of messages to mark as unread. The default is 1,000.
     limit: Option<u64>,
-    /// Only say what would be done.
+    /// Report the result without changing anything.
     dry_run: bool,
 }
 
@@ -109,10 +109,11 @@ impl Names {
     }
 }
 
-/// The named cursors that the caller may see, with their counts and their lag in seconds
+/// Lists the named cursors that the caller may see, with their message counts and lag in seconds
 #[utoipa::path(get, path = "/v1/cursors", tag = "cursors", params(WhichCursors),
     responses((status = 200, description = "The cursors, sorted by topic, partition and name", body = Vec<NamedCursorReport>,
-        headers(("flotilla-incomplete" = String, description = "Present if cursors may be missing, and says why"))),
+        headers(("flotilla-incomplete" = String,
+            description = "Present if cursors may be missing; contains the reason"))),
         (status = "default", description = "The stream does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn list_cursors(
     State(rooms): State<Rooms>,
@@ -124,10 +125,11 @@ pub async fn list_cursors(
     Ok(GatheredJson(rooms.queues.cursors().gather_cursors(&caller, topic.as_deref()).await))
 }
 
-/// One named cursor with its consumers
+/// Returns a named cursor with its consumers
 #[utoipa::path(get, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
     responses((status = 200, description = "The cursor as its leader sees it", body = NamedCursorDetail),
-        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn describe_cursor(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -141,7 +143,8 @@ pub async fn describe_cursor(
 /// Shows the unread, pending and dead messages of a named cursor without consuming them
 #[utoipa::path(get, path = "/v1/cursors/{stream}/{cursor}/messages", tag = "cursors", params(Names, WhichCursorMessages),
     responses((status = 200, description = "The messages, in log order", body = Vec<CursorMessage>),
-        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn peek_cursor(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -156,8 +159,10 @@ pub async fn peek_cursor(
 /// Creates a named cursor
 #[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
     request_body = NewCursor,
-    responses((status = 200, description = "Where the cursor begins", body = CursorMove),
-        (status = "default", description = "The cursor exists, its stream does not, or a limit is reached", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The start position of the cursor", body = CursorMove),
+        (status = "default",
+            description = "The cursor already exists, the stream does not exist, or a limit is reached", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn create_cursor(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -169,11 +174,13 @@ pub async fn create_cursor(
     Ok(Json(rooms.queues.cursors().create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
 }
 
-/// Sets and unsets rules of a named cursor
+/// Changes the settings (rules) of a named cursor
 #[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}/rules", tag = "cursors", params(Names, WhichLog),
     request_body = CursorRules,
-    responses((status = 200, description = "All rules that are set", body = BTreeMap<String, String>),
-        (status = "default", description = "The cursor does not exist, or a rule or its value is refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "All settings of the cursor that have a value",
+        body = BTreeMap<String, String>),
+        (status = "default", description = "The cursor does not exist, or a setting or its value is rejected",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn set_cursor_rules(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -201,11 +208,13 @@ pub async fn seek_cursor(
     Ok(Json(rooms.queues.cursors().move_cursor(&cursor, seek.to, seek.dry_run).await?))
 }
 
-/// Makes the dead messages of a named cursor unread again, in this cursor alone
+/// Marks the dead messages of a named cursor as unread, without affecting other cursors
 #[utoipa::path(post, path = "/v1/cursors/{stream}/{cursor}/redrive", tag = "cursors", params(Names, WhichLog),
     request_body = CursorRedrive,
-    responses((status = 200, description = "How many messages are unread again, and why others stay dead", body = CursorRedriven),
-        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The number of redriven messages, and why others were not redriven",
+        body = CursorRedriven),
+        (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn redrive_cursor(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -223,11 +232,12 @@ pub async fn redrive_cursor(
     ))
 }
 
-/// Deletes a named cursor with its consumers, its pending messages and its waiting dead letters; records stay
+/// Deletes a named cursor with its consumers, pending messages and unsent dead letters; the records stay in the log
 #[utoipa::path(delete, path = "/v1/cursors/{stream}/{cursor}", tag = "cursors", params(Names, WhichLog),
     request_body = Trial,
     responses((status = 200, description = "The cursor as it was before the deletion or the dry run", body = NamedCursorReport),
-        (status = "default", description = "The cursor does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn delete_cursor(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -21,27 +21,27 @@ use super::problem::{InQuery, Problem};
 /// The account of a NATS server that has no others.
 const DEFAULT_ACCOUNT: &str = "$G";
 
-/// This node, as a NATS server.
+/// The status of this node, in the format of a NATS server.
 #[derive(Serialize, ToSchema)]
 pub struct Varz {
-    /// The name of the node at the NATS port.
+    /// The name that the node reports to NATS clients.
     server_id: String,
-    /// The same name.
+    /// The same value as `server_id`.
     server_name: String,
-    /// The release of NATS whose protocol is served.
+    /// The NATS server version whose protocol the node implements.
     version: String,
     /// When the node started.
     start: String,
     /// The resident memory of the process, in bytes. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     mem: Option<u64>,
-    /// The open connections of NATS clients.
+    /// The number of open NATS client connections.
     connections: i64,
-    /// Their subscriptions.
+    /// The number of subscriptions of NATS clients.
     subscriptions: i64,
-    /// The messages that they have published, without JetStream's requests and acknowledgements.
+    /// The number of messages published by NATS clients, excluding JetStream requests and acknowledgements.
     in_msgs: u64,
-    /// The clients that were closed for not reading.
+    /// The number of clients that were disconnected because they read too slowly.
     slow_consumers: u64,
 }
 
@@ -50,7 +50,7 @@ pub struct Varz {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct JszDepth {
-    /// Lists only this account: `$G` for the virtual host `/`, or else a virtual host.
+    /// Lists only this account. Use the name of a virtual host, or `$G` for the virtual host `/`.
     acc: Option<String>,
     /// Lists the accounts.
     accounts: bool,
@@ -64,18 +64,18 @@ pub struct JszDepth {
     raft: bool,
 }
 
-/// JetStream in the whole cluster. The sums are absent while a stream's leader does not answer.
+/// JetStream statistics for the whole cluster. The totals are absent while any stream's leader does not respond.
 #[derive(Serialize, ToSchema)]
 pub struct Jsz {
     /// The number of streams and buckets.
     streams: usize,
-    /// The number of their consumers, readers included.
+    /// The total number of consumers, including readers such as ordered consumers and watchers.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumers: Option<u64>,
-    /// The number of their messages.
+    /// The total number of messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     messages: Option<u64>,
-    /// The bytes of their messages, without further replicas.
+    /// The total size of the messages in bytes, counting one replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<u64>,
     /// The virtual hosts that have streams.
@@ -85,16 +85,16 @@ pub struct Jsz {
 /// A virtual host.
 #[derive(Serialize, ToSchema)]
 pub struct JszAccount {
-    /// `$G` for `/`, or else the name of the virtual host.
+    /// The name of the virtual host, or `$G` for the virtual host `/`.
     name: String,
-    /// The same name.
+    /// The same value as `name`.
     id: String,
     /// Always 0, since every stream is on disk.
     memory: u64,
-    /// The bytes of its streams' messages. Absent while a stream's leader does not answer.
+    /// The size of the messages in the account's streams, in bytes. Absent while any stream's leader does not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     storage: Option<u64>,
-    /// The streams whose leader answers.
+    /// The streams whose leader responds.
     stream_detail: Vec<JszStream>,
 }
 
@@ -103,51 +103,51 @@ pub struct JszAccount {
 pub struct JszStream {
     /// The name of the stream.
     name: String,
-    /// Where the stream is led.
+    /// The leader of the stream.
     cluster: JszCluster,
-    /// What the stream holds.
+    /// The statistics of the stream.
     state: JszState,
-    /// The limits of the stream, if asked for.
+    /// The limits of the stream, if requested with `config`.
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<JszLimits>,
-    /// The number of the stream's Raft group, if asked for.
+    /// The id of the stream's Raft group, if requested with `raft`.
     #[serde(skip_serializing_if = "Option::is_none")]
     stream_raft_group: Option<String>,
-    /// The consumers whose counts are exact, without readers.
+    /// The consumers whose counts are exact, excluding readers such as ordered consumers and watchers.
     consumer_detail: Vec<JszConsumer>,
 }
 
-/// Where a stream and its consumers are led.
+/// The leader of a stream and its consumers.
 #[derive(Clone, Serialize, ToSchema)]
 pub struct JszCluster {
     /// The `server_name` of the leader.
     leader: String,
 }
 
-/// What a stream holds.
+/// The statistics of a stream.
 #[derive(Serialize, ToSchema)]
 pub struct JszState {
     /// The number of messages.
     messages: u64,
-    /// The bytes of the messages.
+    /// The size of the messages in bytes.
     bytes: u64,
     /// The sequence of the first message.
     first_seq: i64,
     /// The sequence of the last message.
     last_seq: i64,
-    /// The number of consumers, readers included.
+    /// The number of consumers, including readers such as ordered consumers and watchers.
     consumer_count: usize,
     /// The number of subjects. Absent unless the stream keeps them in memory, as a bucket does.
     #[serde(skip_serializing_if = "Option::is_none")]
     num_subjects: Option<u64>,
 }
 
-/// The limits of a stream; -1 stands for none.
+/// The limits of a stream. -1 means no limit.
 #[derive(Serialize, ToSchema)]
 pub struct JszLimits {
-    /// The most messages.
+    /// The maximum number of messages.
     max_msgs: i64,
-    /// The most bytes.
+    /// The maximum size in bytes.
     max_bytes: i64,
 }
 
@@ -156,26 +156,26 @@ pub struct JszLimits {
 pub struct JszConsumer {
     /// The name of the consumer.
     name: String,
-    /// Where the consumer is led.
+    /// The leader of the consumer.
     cluster: JszCluster,
-    /// When the figures were gathered.
+    /// When the statistics were collected.
     ts: String,
     /// The last delivery.
     delivered: JszPlace,
-    /// What was delivered before the oldest message that is not acknowledged.
+    /// The last delivery before the oldest unacknowledged message.
     ack_floor: JszPlace,
-    /// The messages that match the consumer's filter, and were not delivered yet.
+    /// The number of messages that match the consumer's filter and have not been delivered yet.
     num_pending: u64,
-    /// The messages that are delivered, and not acknowledged.
+    /// The number of messages that are delivered and not yet acknowledged.
     num_ack_pending: u64,
-    /// Those of them that were delivered more than once.
+    /// The number of unacknowledged messages that were delivered more than once.
     num_redelivered: u64,
-    /// The pulls that wait, at all nodes. Absent below storage level 5.
+    /// The number of waiting pull requests on all nodes. Absent if `storage.version` is below 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     num_waiting: Option<usize>,
 }
 
-/// A place among a consumer's deliveries.
+/// A position in a consumer's sequence of deliveries.
 #[derive(Serialize, ToSchema)]
 pub struct JszPlace {
     /// The number of deliveries.
@@ -187,7 +187,7 @@ pub struct JszPlace {
     last_active: Option<String>,
 }
 
-/// This node, for the tools that watch a NATS server
+/// Returns this node's status for NATS monitoring tools
 #[utoipa::path(get, path = "/varz", tag = "health", responses((status = 200, description = "The node and its NATS clients", body = Varz)))]
 pub async fn varz(State(rooms): State<Rooms>) -> Json<Varz> {
     let state = rooms.cluster.state_here();
@@ -206,10 +206,11 @@ pub async fn varz(State(rooms): State<Rooms>) -> Json<Varz> {
     })
 }
 
-/// JetStream in the whole cluster, for the tools that watch a NATS server
+/// Returns cluster-wide JetStream statistics for NATS monitoring tools
 #[utoipa::path(get, path = "/jsz", tag = "health", params(JszDepth),
-    responses((status = 200, description = "The streams and consumers, as of up to a second ago", body = Jsz,
-        headers(("flotilla-incomplete" = String, description = "Present if streams or consumers are left out"))),
+    responses((status = 200, description = "The streams and consumers, from data that is at most a second old",
+        body = Jsz,
+        headers(("flotilla-incomplete" = String, description = "Present if streams or consumers are omitted"))),
         (status = "default", description = "A parameter is unknown", body = Problem, content_type = "application/problem+json")))]
 pub async fn jsz(State(rooms): State<Rooms>, InQuery(mut depth): InQuery<JszDepth>) -> Response {
     depth.streams |= depth.consumers;

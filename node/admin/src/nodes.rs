@@ -16,7 +16,7 @@ use super::views::{CanStop, Leaving, RiskView};
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Trial {
-    /// Only say what would be done.
+    /// Report the result without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -25,15 +25,16 @@ pub struct Trial {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Taking {
-    /// Only say what would be done.
+    /// Report the result without changing anything.
     dry_run: bool,
-    /// Go on although partitions would stop, or lose a replica or a rack. The answer names these costs.
+    /// Continue even if partitions would become unavailable, lose a replica or span fewer racks. The response lists
+    /// these effects in `costs`.
     force: bool,
 }
 
-/// Whether a node can stop without a partition losing its majority
+/// Checks whether a node can be stopped without any partition losing its quorum
 #[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
-    responses((status = 200, description = "The answer, with the reasons if the node cannot stop", body = CanStop),
+    responses((status = 200, description = "The result, with the reasons if the node cannot stop", body = CanStop),
         (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
     let node = known(&rooms, node)?;
@@ -41,11 +42,12 @@ pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> 
     Ok(Json(CanStop { safe: risks.is_empty(), risks }))
 }
 
-/// Takes all leaderships from a node, before it is stopped
+/// Moves all partition leadership off a node, so that the node can be stopped
 #[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Taking,
-    responses((status = 200, description = "The drain has begun, or the dry run has passed", body = Leaving),
-        (status = "default", description = "Partitions would lose their majority", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The drain has started, or the dry run has passed", body = Leaving),
+        (status = "default", description = "Partitions would lose their quorum", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn drain(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -60,10 +62,10 @@ pub async fn drain(
     Ok(Json(taken.into()))
 }
 
-/// Takes all replicas from a node, before it is removed
+/// Moves all replicas off a node, so that the node can be removed
 #[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Taking,
-    responses((status = 200, description = "The decommission has begun, or the dry run has passed", body = Leaving),
+    responses((status = 200, description = "The decommission has started, or the dry run has passed", body = Leaving),
         (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
     State(rooms): State<Rooms>,
@@ -79,7 +81,7 @@ pub async fn decommission(
     Ok(Json(taken.into()))
 }
 
-/// Removes a decommissioned, stopped node from the cluster; its data folder cannot be used again
+/// Removes a decommissioned, stopped node from the cluster; its data directory cannot be used again
 #[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Trial,
     responses((status = 200, description = "The node is removed, or the dry run has passed", body = Nothing),
@@ -94,7 +96,7 @@ pub async fn remove(
     Ok(Json(Nothing {}))
 }
 
-/// Lets a drained node lead again
+/// Allows a drained node to lead partitions again
 #[utoipa::path(post, path = "/v1/nodes/{node}/undrain", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Nothing,
     responses((status = 200, description = "The node is back in service", body = Nothing),
@@ -108,7 +110,7 @@ pub async fn undrain(
     restore(&rooms, &caller, node).await
 }
 
-/// Lets a decommissioned node hold replicas again
+/// Allows a decommissioned node to store replicas again
 #[utoipa::path(post, path = "/v1/nodes/{node}/recommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Nothing,
     responses((status = 200, description = "The node is back in service", body = Nothing),

@@ -28,16 +28,16 @@ const TELL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Levelling {
-    /// Balance only leaderships, and copy no data.
+    /// Balance only the leaders, without copying data.
     #[serde(default)]
     leaders_only: bool,
 }
 
-/// Where the replicas of a partition shall be.
+/// The new placement of a partition's replicas.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Replicas {
-    /// Their nodes, the preferred leader first.
+    /// The ids of the target nodes. The first is the preferred leader.
     #[schema(value_type = Vec<u32>)]
     nodes: Vec<NodeId>,
 }
@@ -105,13 +105,13 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
     OperationView { moves: join_all(moves).await, ..view(operation) }
 }
 
-/// The running and the recently ended operations
+/// Lists running and recent operations
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "The operations, oldest first", body = Vec<OperationView>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
     Json(rooms.image().operations.values().map(|operation| view(operation)).collect())
 }
 
-/// The partitions that move outside of any operation, such as those that Kafka's tools reassign
+/// Lists the partition moves that belong to no operation, such as reassignments started by Kafka tools
 #[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
 pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     let image = rooms.image();
@@ -122,7 +122,7 @@ pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     Json(join_all(views).await)
 }
 
-/// An operation with its moves
+/// Returns an operation with its partition moves
 #[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
     responses((status = 200, description = "The operation with its progress", body = OperationView),
         (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
@@ -132,7 +132,7 @@ pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<
     Ok(Json(whole(&rooms, &image, operation).await))
 }
 
-/// Follows an operation: one event for each change, the last when it has ended
+/// Streams an event for each change of an operation, until the operation ends
 #[utoipa::path(get, path = "/v1/operations/{id}/events", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
     responses((status = 200, description = "A stream of events, each with the whole operation", body = String, content_type = "text/event-stream"),
         (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
@@ -186,9 +186,10 @@ pub async fn steer(
     Ok(Json(Nothing {}))
 }
 
-/// What a rebalance would do; nothing is begun
+/// Plans a rebalance without starting it
 #[utoipa::path(post, path = "/v1/rebalance/plan", tag = "operations", request_body = Levelling,
-    responses((status = 200, description = "The moves, what does not move and why, and loads before and after", body = PlanView),
+    responses((status = 200, description = "The moves, the partitions that cannot move, and each node's load",
+        body = PlanView),
         (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
 pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
     Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
@@ -196,7 +197,8 @@ pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -
 
 /// Plans and starts a rebalance
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
-    responses((status = 200, description = "The operation that began; none if the cluster is balanced", body = Begun),
+    responses((status = 200, description = "The operation that was started; null if the cluster is balanced",
+        body = Begun),
         (status = "default", description = "Another operation is still running", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
     State(rooms): State<Rooms>,
@@ -210,7 +212,7 @@ pub async fn rebalance(
 #[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "operations",
     params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
     request_body = Replicas,
-    responses((status = 200, description = "The move has begun", body = Begun),
+    responses((status = 200, description = "The move has started", body = Begun),
         (status = "default", description = "The replicas cannot be placed on these nodes", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
     State(rooms): State<Rooms>,

@@ -27,10 +27,10 @@ const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+js
 /// Why a request failed.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct Problem {
-    /// Always `about:blank`: the status says what kind it is.
+    /// Always `about:blank`. The HTTP status identifies the type of problem.
     #[serde(rename = "type")]
     kind: String,
-    /// The status in words.
+    /// The reason phrase of the HTTP status.
     title: String,
     /// The HTTP status.
     status: u16,

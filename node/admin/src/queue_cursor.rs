@@ -18,7 +18,8 @@ use super::queues::find;
 pub struct WhichCursor {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// The consumers' `offsets` cover the 1,000 unsettled messages from this offset on. The default is the start.
+    /// The consumers' `offsets` cover the 1,000 unsettled messages that start at this offset. The default is the start
+    /// of the queue.
     from: i64,
 }
 
@@ -31,14 +32,14 @@ pub struct InVhost {
     vhost: Option<String>,
 }
 
-/// The cursor of a queue over its log.
+/// The delivery state of the messages in a queue's log.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CursorReport {
     /// The first offset in the log.
     start: i64,
-    /// The unsettled part of the log and a little before it, in at most 96 stretches.
+    /// The unsettled part of the log and a short part before it, divided into at most 96 offset ranges.
     stretches: Vec<Stretch>,
-    /// The consumers on the nodes that answer.
+    /// The consumers on the nodes that respond.
     consumers: Vec<Holder>,
 }
 
@@ -49,34 +50,36 @@ struct Holder {
     tag: String,
     /// The name of the consumer's connection, as in `/v1/connections`.
     connection: String,
-    /// The number of messages that the consumer holds; null if the queue's leader does not know the consumer yet.
+    /// The number of the consumer's unacknowledged messages; null if the queue's leader does not know the consumer yet.
     unacked: Option<usize>,
-    /// The offsets of those messages, as far as the parameter `from` covers them.
+    /// The offsets of the unacknowledged messages, within the range that the parameter `from` selects.
     offsets: Vec<i64>,
 }
 
-/// The dead letters that have left a queue, and those that it holds.
+/// The destinations of a queue's dead-lettered messages, and the origins of the dead letters that the queue contains.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetterReport {
-    /// The queues that have taken dead letters from this queue, as far as their leaders answer.
+    /// The queues that have received dead letters from this queue. Queues whose leader does not respond are omitted.
     targets: Vec<String>,
-    /// The first ready messages, at most 1,000, by the queue that they died in. A redrive returns them there.
+    /// Up to 1,000 of the first ready messages, grouped by the queue that dead-lettered them. A redrive returns the
+    /// messages to that queue.
     origins: Vec<Origin>,
 }
 
-/// Messages that died in the same queue.
+/// Messages that were dead-lettered by the same queue.
 #[derive(Debug, Serialize, ToSchema)]
 struct Origin {
-    /// The name of the queue; null for messages that are no dead letters.
+    /// The name of the queue; null for messages that were not dead-lettered.
     queue: Option<String>,
     /// The number of messages.
     messages: u64,
 }
 
-/// The states of a queue's messages along its log, and which consumer holds what
+/// Returns the states of a queue's messages by offset, and each consumer's unacknowledged messages
 #[utoipa::path(get, path = "/v1/queues/{queue}/cursor", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), WhichCursor),
     responses((status = 200, description = "The cursor as the queue's leader sees it", body = CursorReport),
-        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn cursor(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,
@@ -95,10 +98,11 @@ pub async fn cursor(
     Ok(Json(CursorReport { start: cursor.start, stretches: cursor.strip, consumers }))
 }
 
-/// Where the dead letters of a queue have gone, and where those in it came from
+/// Returns where a queue has sent dead letters, and where the dead letters in the queue came from
 #[utoipa::path(get, path = "/v1/queues/{queue}/dead-letters", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), InVhost),
     responses((status = 200, description = "The targets and the origins", body = DeadLetterReport),
-        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn dead_letters(
     State(rooms): State<Rooms>,
     InPath(queue): InPath<String>,

@@ -41,13 +41,14 @@ pub struct WhichMessages {
 pub struct WhichEntries {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// The offset at which the page begins: the `next` of the page before.
+    /// The offset at which the page starts. Use `next` from the previous page.
     from: Option<i64>,
     /// The number of entries, from 1 to 1,000. The default is 10.
     limit: Option<usize>,
     /// Whether the pages go from newer to older entries.
     newest_first: bool,
-    /// A subject, or a bucket's key; `*` and `>` are wildcards. Without it, a bucket gives each key's last revision.
+    /// A subject, or a key of a bucket. `*` and `>` are wildcards. If omitted for a bucket, the latest revision of each
+    /// key is returned.
     filter: Option<String>,
 }
 
@@ -65,7 +66,8 @@ pub struct Purge {
 pub struct Trim {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// Also trim a queue of the type `stream`, a topic that is older than its queue, or one that groups may read.
+    /// Trim even if the queue has the type `stream`, its topic existed before the queue, or groups may be reading its
+    /// topic.
     force: bool,
 }
 
@@ -84,13 +86,13 @@ pub struct Seek {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Redrive {
-    /// The virtual host of both queues; `/` if none is named.
+    /// The virtual host of both queues. The default is `/`.
     vhost: Option<String>,
-    /// The target queue. By default each message returns to the queue that it died in.
+    /// The target queue. By default, each message returns to the queue that dead-lettered it.
     to: Option<String>,
-    /// The most messages to move. The default is 1,000.
+    /// The maximum number of messages to move. The default is 1,000.
     limit: Option<u64>,
-    /// The most messages to move per second. The default is no limit.
+    /// The maximum number of messages to move per second. The default is no limit.
     #[schema(value_type = Option<u32>, minimum = 1)]
     rate: Option<NonZeroU32>,
 }
@@ -117,7 +119,8 @@ fn no_queue(name: &str) -> Problem {
 /// Shows the messages of a queue without consuming them
 #[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "queues", params(("queue" = String, Path, description = "The queue's name"), WhichMessages),
     responses((status = 200, description = "The messages, in log order", body = Vec<MessageReport>),
-        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn peek(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -128,10 +131,12 @@ pub async fn peek(
     Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
 }
 
-/// Shows a Redis stream, a JetStream stream or a bucket as its own clients see it
+/// Lists the entries of a Redis stream, a JetStream stream or a bucket, as Redis or NATS clients see them
 #[utoipa::path(get, path = "/v1/queues/{queue}/entries", tag = "queues", params(("queue" = String, Path, description = "The stream's name"), WhichEntries),
     responses((status = 200, description = "One page of entries", body = EntryPage),
-        (status = "default", description = "The stream does not exist, is of another kind, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "The stream does not exist, is of another kind, or its leader does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn entries(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -149,11 +154,12 @@ pub async fn entries(
     Ok(Json(rooms.queues.entries(&stream, query).await?))
 }
 
-/// Drops the messages of a queue that no consumer holds
+/// Purges all messages from a queue, except those that are delivered and not yet acknowledged
 #[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Purge,
     responses((status = 200, description = "The messages are dropped", body = QueueChange),
-        (status = "default", description = "The queue does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn purge(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -164,11 +170,13 @@ pub async fn purge(
     Ok(Json(rooms.queues.purge_and_report(&queue).await?))
 }
 
-/// Deletes the settled messages of a queue, to free the disks; a seek cannot bring them back
+/// Frees disk space by deleting a queue's settled messages, which a seek can then no longer replay
 #[utoipa::path(post, path = "/v1/queues/{queue}/trim", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Trim,
     responses((status = 200, description = "The settled messages are deleted", body = Trimmed),
-        (status = "default", description = "The queue does not exist, others may read its topic, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "The queue does not exist, its topic may have other readers, or its leader does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn trim(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -183,7 +191,9 @@ pub async fn trim(
 #[utoipa::path(post, path = "/v1/queues/{queue}/seek", tag = "queues", params(("queue" = String, Path, description = "The queue's name")),
     request_body = Seek,
     responses((status = 200, description = "The queue delivers from the new position", body = QueueChange),
-        (status = "default", description = "The queue does not exist, the offset is past its end, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "The queue does not exist, the offset is past its end, or its leader does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -194,7 +204,7 @@ pub async fn seek(
     Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
 }
 
-/// Sends the dead letters in a queue back to where they died, or to another queue
+/// Moves dead-lettered messages back to their original queues, or to another queue
 #[utoipa::path(post, path = "/v1/queues/{queue}/redrive", tag = "queues", params(("queue" = String, Path, description = "The queue that holds the dead letters")),
     request_body = Redrive,
     responses((status = 200, description = "How many messages moved or stayed; more may be waiting", body = Redriven),

@@ -12,7 +12,8 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, Problem};
 
-/// Whom quotas limit: `user`, `client-id` or both; or `ip`; or `vhost`. As in Kafka, the name null is the default.
+/// The entity that quotas apply to. The keys are `user`, `client-id`, both of these, `ip`, or `vhost`. As in Kafka, a
+/// null name selects the default quota.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct EntityNames(BTreeMap<String, Option<String>>);
 
@@ -49,7 +50,7 @@ impl EntityNames {
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaEntry {
-    /// Whom the quotas limit.
+    /// The entity that the quotas apply to.
     pub entity: EntityNames,
     /// The values by key, such as `producer_byte_rate` in bytes per second, or `max-connections`.
     pub quotas: BTreeMap<String, f64>,
@@ -66,14 +67,14 @@ impl QuotaEntry {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaRemoval {
-    /// Whom the quotas limit.
+    /// The entity that the quotas apply to.
     entity: EntityNames,
-    /// The keys. The default is all that the entity has.
+    /// The keys of the quotas to remove. The default is all quotas of the entity.
     #[serde(default)]
     keys: Vec<String>,
 }
 
-/// The quotas
+/// Lists the quotas
 #[utoipa::path(get, path = "/v1/quotas", tag = "cluster", operation_id = "list_quotas",
     responses((status = 200, description = "The quotas, sorted by entity", body = Vec<QuotaEntry>),
         (status = "default", description = "The caller may not describe the cluster's configs", body = Problem, content_type = "application/problem+json")))]
@@ -85,10 +86,12 @@ pub async fn list(
     Ok(Json(quotas.iter().map(|(entity, values)| QuotaEntry::of(entity, values)).collect()))
 }
 
-/// Sets quotas of an entity; keys that are left out stay as they are
+/// Sets quotas of an entity; omitted quotas do not change
 #[utoipa::path(put, path = "/v1/quotas", tag = "cluster", operation_id = "set_quotas", request_body = QuotaEntry,
     responses((status = 200, description = "The quotas that are set", body = QuotaEntry),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn set(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -103,8 +106,10 @@ pub async fn set(
 /// Removes quotas of an entity
 #[utoipa::path(delete, path = "/v1/quotas", tag = "cluster", operation_id = "remove_quotas",
     request_body = QuotaRemoval,
-    responses((status = 200, description = "The quotas that were set, and are removed", body = QuotaEntry),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The quotas that were removed", body = QuotaEntry),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

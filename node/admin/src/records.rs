@@ -21,7 +21,7 @@ const LIMIT_MAX: usize = 1_000;
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct WhichLogs {
-    /// Only the partitions of this topic. The default is the controller's log and all partitions.
+    /// Report only the partitions of this topic. The default is the controller's log and all partitions.
     topic: Option<String>,
     /// The position whose offset to report, such as `2h`, `-5` or `2026-01-31T12:00Z`. The default is `latest`.
     position: Option<String>,
@@ -34,11 +34,11 @@ pub struct LogReport {
     topic: Option<String>,
     /// The number of the partition; null for the controller.
     partition: Option<i32>,
-    /// The node that leads, if one is known.
+    /// The id of the leader node, if known.
     leader: Option<u32>,
     /// Whether a replica of the partition is down or out of sync; null for the controller.
     under_replicated: Option<bool>,
-    /// Null if no leader answers.
+    /// The state of the log; null if no leader responds.
     state: Option<LeaderReport>,
 }
 
@@ -68,7 +68,7 @@ struct LeaderReport {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct RecordSearch {
-    /// Only this partition. The default is all, one after the other.
+    /// Search only this partition. By default, all partitions are searched in turn.
     partition: Option<usize>,
     /// Where to begin in each partition, such as `1500`, `2h` or `-5`. The default is `earliest`.
     from: Option<String>,
@@ -78,18 +78,19 @@ pub struct RecordSearch {
     header: String,
     /// A text that the value must contain.
     value: String,
-    /// The most records to return, up to 1,000. The default is 50.
+    /// The maximum number of records to return, up to 1,000. The default is 50.
     limit: Option<usize>,
-    /// The `resume` of the previous response to the same search.
+    /// To continue a search, the value of `resume` from the previous response.
     resume: String,
 }
 
-/// One step of a search.
+/// One page of search results.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct FoundRecords {
-    /// The matching records, by partition and offset. A step ends after a short time, so it may find none.
+    /// The matching records, sorted by partition and offset. Each request searches for a limited time, so a page can be
+    /// empty before the search is complete.
     records: Vec<LabelledRecord>,
-    /// The parameter `resume` for the next step; null once the search is complete.
+    /// The value of the parameter `resume` for the next request; null when the search is complete.
     resume: Option<String>,
 }
 
@@ -98,25 +99,26 @@ pub struct FoundRecords {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct Following {
-    /// Only this partition. The default is the first 64.
+    /// Read only this partition. The default is the first 64 partitions.
     partition: Option<usize>,
-    /// The `resume` of the previous response, to get only newer records.
+    /// To get only newer records, the value of `resume` from the previous response.
     resume: String,
 }
 
 /// The newest records of a topic.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NewestRecords {
-    /// At most 50 records, newest first. A partition whose leader does not answer is left for the next request.
+    /// At most 50 records, newest first. A partition whose leader does not respond is tried again in the next request.
     records: Vec<LabelledRecord>,
     /// The parameter `resume` for the next request.
     resume: String,
 }
 
-/// The bounds, sizes and Raft states of logs, from their leaders
+/// Lists the offsets, size and Raft state of each log, as reported by its leader
 #[utoipa::path(get, path = "/v1/logs", tag = "topics", params(WhichLogs),
     responses((status = 200, description = "The logs by topic and partition, the controller's first", body = Vec<LogReport>),
-        (status = "default", description = "The topic does not exist, or the position cannot be read", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The topic does not exist, or the position is invalid", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn logs(
     State(rooms): State<Rooms>,
     InQuery(which): InQuery<WhichLogs>,
@@ -154,10 +156,12 @@ pub async fn logs(
     Ok(Json(reports))
 }
 
-/// Lists or searches the records of a topic, one step at a time
+/// Lists or searches the records of a topic, one page at a time
 #[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "topics", params(("topic" = String, Path, description = "The topic's name"), RecordSearch),
-    responses((status = 200, description = "The records that this step has found", body = FoundRecords),
-        (status = "default", description = "The topic or partition does not exist, a parameter is refused, or a leader does not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The records that this request found", body = FoundRecords),
+        (status = "default",
+            description = "The topic or partition does not exist, a parameter is invalid, or a leader does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn search_records(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -174,7 +178,7 @@ pub async fn search_records(
     Ok(Json(FoundRecords { records, resume: search.resume_token() }))
 }
 
-/// The newest records of a topic; a busy topic is sampled
+/// Returns the newest records of a topic, or a sample of them if the topic is busy
 #[utoipa::path(get, path = "/v1/topics/{topic}/tail", tag = "topics", params(("topic" = String, Path, description = "The topic's name"), Following),
     responses((status = 200, description = "The newest records", body = NewestRecords),
         (status = "default", description = "The topic or partition does not exist, or `resume` is not from a response", body = Problem, content_type = "application/problem+json")))]
@@ -190,11 +194,12 @@ pub async fn tail(
     Ok(Json(NewestRecords { records, resume: tail.resume_token() }))
 }
 
-/// One record, as Kafka and AMQP clients see it
+/// Returns one record, as Kafka and AMQP clients see it
 #[utoipa::path(get, path = "/v1/topics/{topic}/partitions/{partition}/records/{offset}", tag = "topics",
     params(("topic" = String, Path, description = "The topic's name"), ("partition" = u32, Path, description = "The partition's index, from 0"), ("offset" = i64, Path, description = "The record's offset")),
     responses((status = 200, description = "The record", body = LabelledRecord),
-        (status = "default", description = "The record does not exist, or its leader does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The record does not exist, or its leader does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn record(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -42,10 +42,12 @@ impl From<NotRestored> for Problem {
     }
 }
 
-/// Creates a stream that is sealed until its restore has ended
+/// Starts a restore by creating a stream that stays sealed until the restore is complete
 #[utoipa::path(post, path = "/v1/restores", tag = "backups", operation_id = "begin_restore", request_body = Object,
-    responses((status = 200, description = "The stream's topic, and the subjects that it does not get", body = Object),
-        (status = "default", description = "No restore began", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The stream's topic, and the subjects that could not be assigned to it",
+        body = Object),
+        (status = "default", description = "The restore did not start", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn begin(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -55,11 +57,12 @@ pub async fn begin(
     Ok(Json(json!(plan)))
 }
 
-/// Gives a stream that is being restored some of its records, or at the end its ids and consumers
+/// Uploads the next part of a stream that is being restored: records, or finally its ids and consumers
 #[utoipa::path(post, path = "/v1/restores/{id}", tag = "backups", operation_id = "continue_restore",
     params(("id" = String, Path, description = "The id of the stream's topic")), request_body = RestoreStep,
-    responses((status = 200, description = "A majority has the part", body = Object),
-        (status = "default", description = "The part may be missing", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "A majority of replicas has stored the part", body = Object),
+        (status = "default", description = "The part may not have been stored", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn step(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -26,7 +26,7 @@ type Group = OpenApiRouter<Rooms>;
 
 #[derive(OpenApi)]
 #[openapi(
-    info(title = "Flotilla", description = "What operators and consoles ask of any node of a cluster."),
+    info(title = "Flotilla", description = "The admin API for monitoring and managing a cluster through any node."),
     // utoipa does not collect a type that appears only in a path.
     components(schemas(operations::Steering))
 )]

@@ -12,18 +12,19 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, Problem};
 
-/// What the cluster requires of its clients, and what it has for that.
+/// The status of TLS, authentication and authorization in the cluster.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct SecurityReport {
-    /// Clients without TLS are refused.
+    /// Whether clients must use TLS.
     pub tls_required: bool,
-    /// Clients without a user of the cluster are refused.
+    /// Whether clients must authenticate as a user of the cluster.
     pub login_required: bool,
-    /// `open`, `watch` or `closed`: whether what no rule allows is served, served and listed, or refused.
+    /// The authorization mode. Unauthorized requests are allowed (`open`), allowed and listed (`watch`), or denied
+    /// (`closed`).
     #[schema(value_type = String)]
     pub authorization: Authorization,
-    /// While it is closed, the cluster refuses a grant without an ACL on the streams of Redis and NATS. Closing at
-    /// storage level 5 sets this.
+    /// Whether, in the mode `closed`, access to Redis and NATS streams needs an ACL even if a grant matches. Becomes
+    /// true when the mode is set to `closed` while `storage.version` is at least 5.
     #[serde(default)]
     pub strict: bool,
     /// The number of users.
@@ -34,31 +35,31 @@ pub struct SecurityReport {
     pub next_ca: Option<String>,
 }
 
-/// The outcome of a change of security.
+/// The result of a change to the security configuration.
 #[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 pub struct Changed {
-    /// The nodes that have not confirmed the change. They go by what held before until they have caught up.
+    /// The nodes that have not confirmed the change. They use the previous configuration until they catch up.
     #[schema(value_type = Vec<u32>)]
     pub lagging: Vec<NodeId>,
 }
 
-/// Where to put a switch.
+/// A request to enable or disable the requirement for TLS or for authentication.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Requirement {
-    /// False turns the switch off.
+    /// True enables the requirement, and false disables it.
     required: bool,
-    /// Turns it on although clients would be refused.
+    /// Enable the requirement even if clients would be rejected.
     #[serde(default)]
     force: bool,
-    /// Only checks whether it could be turned on.
+    /// Check whether the requirement can be enabled, without changing anything.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// What the cluster requires of its clients
+/// Returns the status of TLS, authentication and authorization
 #[utoipa::path(get, path = "/v1/security", tag = "security", operation_id = "describe_security",
-    responses((status = 200, description = "The switches and the CA", body = SecurityReport)))]
+    responses((status = 200, description = "The security requirements and the CA", body = SecurityReport)))]
 pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
     let switches = rooms.access.switches();
     let security = rooms.image().security().clone();
@@ -73,7 +74,7 @@ pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
     })
 }
 
-/// The certificate of the cluster's CA, and during a rotation also of the next one
+/// Returns the cluster's CA certificate and, during a rotation, also the next CA certificate
 #[utoipa::path(get, path = "/v1/tls/ca", tag = "security", operation_id = "read_ca",
     responses((status = 200, description = "The certificates in PEM", body = String, content_type = "text/plain"),
         (status = "default", description = "The cluster has no CA", body = Problem, content_type = "application/problem+json")))]
@@ -86,18 +87,22 @@ pub async fn authority(State(rooms): State<Rooms>) -> Result<String, Problem> {
     Ok(pem)
 }
 
-/// Makes the cluster's CA, with which each node signs its certificate
+/// Creates the cluster's certificate authority (CA), which signs each node's certificate
 #[utoipa::path(post, path = "/v1/tls/init", tag = "security", operation_id = "make_ca",
     responses((status = 200, description = "The cluster has a CA", body = Changed),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn init(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Result<Json<Changed>, Problem> {
     Ok(Json(Changed { lagging: rooms.cluster.make_authority(&caller).await? }))
 }
 
-/// Adds a second CA, or switches to it if there is one
+/// Rotates the CA: the first request adds a new CA, and the second request switches to it
 #[utoipa::path(post, path = "/v1/tls/rotate", tag = "security", operation_id = "rotate_ca",
-    responses((status = 200, description = "The step is made", body = Changed),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The rotation step is complete", body = Changed),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn rotate(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -105,10 +110,11 @@ pub async fn rotate(
     Ok(Json(Changed { lagging: rooms.cluster.rotate_authority(&caller).await? }))
 }
 
-/// Sets whether clients need TLS
+/// Sets whether clients must use TLS
 #[utoipa::path(post, path = "/v1/tls/require", tag = "security", request_body = Requirement,
-    responses((status = 200, description = "The switch is set", body = Changed),
-        (status = "default", description = "With 409, `causes` lists who would be refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The setting is applied", body = Changed),
+        (status = "default", description = "With status 409, `causes` lists the clients that would be rejected",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn require_tls(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -117,10 +123,11 @@ pub async fn require_tls(
     Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await? }))
 }
 
-/// Sets whether clients need a login
+/// Sets whether clients must authenticate
 #[utoipa::path(post, path = "/v1/login/require", tag = "security", request_body = Requirement,
-    responses((status = 200, description = "The switch is set", body = Changed),
-        (status = "default", description = "With 409, `causes` lists who would be refused", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The setting is applied", body = Changed),
+        (status = "default", description = "With status 409, `causes` lists the clients that would be rejected",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn require_login(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

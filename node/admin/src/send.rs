@@ -21,14 +21,14 @@ use utoipa::ToSchema;
 use super::problem::{InBody, InPath, Problem};
 use super::topics;
 
-/// How bytes are written in a JSON string.
+/// How bytes are encoded in a JSON string.
 #[derive(Clone, Copy, Debug, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum BytesEncoding {
-    /// The bytes are the string in UTF-8.
+    /// UTF-8 text.
     #[default]
     String,
-    /// The string is the bytes in base64.
+    /// Base64.
     Base64,
 }
 
@@ -44,11 +44,11 @@ impl BytesEncoding {
     }
 }
 
-/// A record to produce. With its key and headers it may have 60 KiB.
+/// A record to produce. The maximum size is 60 KiB, including the key and headers.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecordToProduce {
-    /// The partition. The default is the one that Kafka's clients choose for the key, or 0 for a record without a key.
+    /// The partition. The default is the partition that Kafka clients choose for the key, or 0 if there is no key.
     partition: Option<i32>,
     /// The key. The default is none.
     key: Option<String>,
@@ -56,13 +56,13 @@ pub struct RecordToProduce {
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required)]
     value: Option<String>,
-    /// How the key and the value are written. The default is `string`.
+    /// The encoding of the key and the value. The default is `string`.
     #[serde(default)]
     encoding: BytesEncoding,
     /// The headers, as text by name.
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    /// Only check the record, and say which partition would get it.
+    /// Validate the record and report its partition, without writing it.
     #[serde(default)]
     dry_run: bool,
 }
@@ -82,7 +82,7 @@ pub struct ProducedRecord {
 pub struct MessageToPublish {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// The exchange. Without one, the message goes to the queue that the routing key names.
+    /// The exchange. If omitted, the message goes to the queue whose name is the routing key.
     #[serde(default)]
     exchange: String,
     /// The routing key. The default is empty.
@@ -94,26 +94,29 @@ pub struct MessageToPublish {
     properties: Value,
     /// The body.
     body: String,
-    /// How the body is written. The default is `string`.
+    /// The encoding of the body. The default is `string`.
     #[serde(default)]
     body_encoding: BytesEncoding,
-    /// Only check the message, and say which queues would get it.
+    /// Validate the message and report the queues that would receive it, without publishing it.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Where a message went.
+/// The queues that a message was routed to.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PublishedMessage {
-    /// The names of the queues that have the message, or would get it in a dry run.
+    /// The names of the queues that received the message or, in a dry run, would receive it.
     queues: Vec<String>,
 }
 
 /// Appends one record to a topic
 #[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
     request_body = RecordToProduce,
-    responses((status = 200, description = "A majority has the record on disk, or the dry run has passed", body = ProducedRecord),
-        (status = "default", description = "The topic does not exist or refuses the record; after 503 the record may be stored", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "A majority of replicas has the record on disk, or the dry run has passed",
+        body = ProducedRecord),
+        (status = "default",
+            description = "The topic does not exist or rejects the record; with status 503, it may have been stored",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn produce(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -145,8 +148,11 @@ pub async fn produce(
 
 /// Publishes one message to an exchange or a queue
 #[utoipa::path(post, path = "/v1/messages", tag = "queues", request_body = MessageToPublish,
-    responses((status = 200, description = "A majority of each queue has the message on disk, or the dry run has passed", body = PublishedMessage),
-        (status = "default", description = "The message is refused, no queue would get it, or a queue did not confirm it", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200,
+        description = "A majority of each queue's replicas has the message on disk, or the dry run has passed",
+        body = PublishedMessage),
+        (status = "default", description = "The message is rejected, it is unroutable, or a queue did not confirm it",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn publish(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

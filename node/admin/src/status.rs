@@ -22,13 +22,14 @@ pub async fn timed(State(rooms): State<Rooms>, request: Request, next: Next) -> 
     response
 }
 
-/// Whether the process runs
-#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The process runs", body = String, content_type = "text/plain")))]
+/// Liveness probe: checks that the process is running
+#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The process is running",
+    body = String, content_type = "text/plain")))]
 pub async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Whether this node can serve: it reaches a majority, and has caught up since its start
+/// Readiness probe: checks that this node can reach a quorum and has caught up since it started
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
     (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
@@ -40,7 +41,7 @@ pub async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
     }
 }
 
-/// Metrics, in the text format of OpenMetrics
+/// Returns this node's metrics in the OpenMetrics text format
 #[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "This node's metrics", body = String,
     content_type = "application/openmetrics-text")))]
 pub async fn metrics(State(rooms): State<Rooms>) -> Response {

@@ -26,10 +26,10 @@ pub struct TopicToCreate {
     partitions: Option<i32>,
     /// The number of replicas of each partition. The default is the cluster's `default.replication.factor`.
     replicas: Option<i16>,
-    /// Kafka's topic configs. Times and sizes may have a unit, such as `7d` or `10MB`.
+    /// Kafka topic configs. Durations and sizes can have units, such as `7d` or `10MB`.
     #[serde(default)]
     configs: BTreeMap<String, String>,
-    /// Only check the topic, and fill in the defaults.
+    /// Validate the request and report the resulting values, without creating the topic.
     #[serde(default)]
     dry_run: bool,
 }
@@ -50,7 +50,7 @@ pub struct TopicCreated {
 pub struct TopicConfig {
     /// The name of the config, as in Kafka.
     key: &'static str,
-    /// The value in force.
+    /// The effective value.
     value: Option<String>,
     /// Whether the value was set on the topic. Otherwise it is inherited, or the default.
     set: bool,
@@ -60,7 +60,7 @@ pub struct TopicConfig {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct TopicConfigsChange {
-    /// The new values by key. Times and sizes may have a unit, such as `7d` or `10MB`.
+    /// The new values by key. Durations and sizes can have units, such as `7d` or `10MB`.
     set: BTreeMap<String, String>,
     /// The keys to reset to their inherited or default value.
     unset: Vec<String>,
@@ -94,7 +94,8 @@ fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<Strin
 /// Creates a topic
 #[utoipa::path(post, path = "/v1/topics", tag = "topics", request_body = TopicToCreate,
     responses((status = 200, description = "The topic is created, or the dry run has passed", body = TopicCreated),
-        (status = "default", description = "The topic exists, or its name, a number or a config is refused", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The topic exists, or its name, a number or a config is rejected",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn create_topic(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -109,7 +110,7 @@ pub async fn create_topic(
     Ok(Json(TopicCreated { name: created.name, partitions: created.partitions, replicas: created.replication }))
 }
 
-/// Deletes a topic with its records, and the queue that lives in it
+/// Deletes a topic, its records, and any queue that is stored in the topic
 #[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
     request_body = Nothing,
     responses((status = 200, description = "The topic is deleted", body = Nothing),
@@ -124,9 +125,10 @@ pub async fn delete_topic(
     Ok(Json(Nothing {}))
 }
 
-/// The configs of a topic
+/// Lists the configs of a topic
 #[utoipa::path(get, path = "/v1/topics/{topic}/configs", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
-    responses((status = 200, description = "All configs, with the values in force on this node", body = Vec<TopicConfig>),
+    responses((status = 200, description = "All configs, with their effective values on this node",
+        body = Vec<TopicConfig>),
         (status = "default", description = "The topic does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn topic_configs(
     State(rooms): State<Rooms>,
@@ -144,7 +146,9 @@ pub async fn topic_configs(
 #[utoipa::path(post, path = "/v1/topics/{topic}/configs", tag = "topics", params(("topic" = String, Path, description = "The topic's name")),
     request_body = TopicConfigsChange,
     responses((status = 200, description = "The configs whose value changed", body = Vec<SettingChanged>),
-        (status = "default", description = "The topic does not exist, or a key or a value is refused; nothing is changed", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "The topic does not exist, or a key or a value is rejected; nothing is changed",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn change_topic_configs(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -21,7 +21,7 @@ use super::problem::{InBody, InPath, InQuery, Problem};
 pub struct Deletion {
     /// The virtual host. The default is `/`.
     vhost: Option<String>,
-    /// Delete an exchange only if it is the source of no binding.
+    /// Delete an exchange only if it is not the source of any binding.
     if_unused: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Deletion {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct OneQueue {
-    /// List only what belongs to the queue of this name.
+    /// Limit the list to the queue with this name.
     queue: Option<String>,
     /// The virtual host of that queue. The default is `/`.
     vhost: Option<String>,
@@ -49,7 +49,7 @@ impl Deletion {
     }
 }
 
-/// The queues
+/// Lists the queues
 #[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "The queues, sorted by name", body = Vec<QueueReport>)))]
 pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
     let Some(name) = only.queue else { return Json(rooms.queues.queue_reports().await) };
@@ -62,7 +62,8 @@ pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>
 /// Declares a queue; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/queues", tag = "queues", request_body = QueueDeclaration,
     responses((status = 200, description = "The queue exists", body = QueueReport),
-        (status = "default", description = "The declaration is refused, or the queue exists with other arguments", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The declaration is rejected, or the queue exists with other arguments",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_queue(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -86,16 +87,18 @@ pub async fn delete_queue(
     Ok(Json(Nothing {}))
 }
 
-/// Whether the queue type `stream` makes streams
-#[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200, description = "The switch", body = Streams)))]
+/// Reports whether declaring a queue of the type `stream` creates a RabbitMQ stream
+#[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200,
+    description = "The current setting", body = Streams)))]
 pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
     Json(Streams { enabled: rooms.image().streams_enabled() })
 }
 
-/// Sets whether the queue type `stream` makes streams
+/// Sets whether declaring a queue of the type `stream` creates a RabbitMQ stream
 #[utoipa::path(post, path = "/v1/cluster/streams", tag = "queues", request_body = Streams,
-    responses((status = 200, description = "The switch is set", body = Streams),
-        (status = "default", description = "The cluster's upgrade is not finalized, or the controller does not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The setting is applied", body = Streams),
+        (status = "default", description = "The cluster's upgrade is not finalized, or the controller does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn switch_streams(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -105,7 +108,7 @@ pub async fn switch_streams(
     Ok(Json(wanted))
 }
 
-/// The virtual hosts
+/// Lists the virtual hosts
 #[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "The virtual hosts, sorted by name", body = Vec<VhostReport>)))]
 pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
     Json(rooms.queues.vhost_reports())
@@ -114,7 +117,8 @@ pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
 /// Creates a virtual host; succeeds if it exists
 #[utoipa::path(post, path = "/v1/vhosts", tag = "queues", request_body = NewVhost,
     responses((status = 200, description = "The virtual host exists", body = Nothing),
-        (status = "default", description = "The virtual host is refused", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The virtual host is rejected", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn add_vhost(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -137,7 +141,7 @@ pub async fn delete_vhost(
     Ok(Json(Nothing {}))
 }
 
-/// The policies
+/// Lists the policies
 #[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "The policies, sorted by virtual host and name", body = Vec<PolicyReport>)))]
 pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
     Json(rooms.queues.policy_reports())
@@ -146,7 +150,8 @@ pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
 /// Creates or replaces a policy
 #[utoipa::path(post, path = "/v1/policies", tag = "queues", request_body = PolicyDeclaration,
     responses((status = 200, description = "The policy is set", body = Nothing),
-        (status = "default", description = "The policy is refused", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The policy is rejected", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn set_policy(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -171,7 +176,7 @@ pub async fn delete_policy(
     Ok(Json(Nothing {}))
 }
 
-/// The exchanges
+/// Lists the exchanges
 #[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "The exchanges, sorted by name", body = Vec<ExchangeReport>)))]
 pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
     Json(rooms.queues.exchange_reports())
@@ -180,7 +185,8 @@ pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> 
 /// Declares an exchange; succeeds if an equivalent one exists
 #[utoipa::path(post, path = "/v1/exchanges", tag = "queues", request_body = ExchangeDeclaration,
     responses((status = 200, description = "The exchange exists", body = ExchangeReport),
-        (status = "default", description = "The declaration is refused, or the exchange exists with other arguments", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The declaration is rejected, or the exchange exists with other arguments",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_exchange(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -204,7 +210,7 @@ pub async fn delete_exchange(
     Ok(Json(Nothing {}))
 }
 
-/// The bindings
+/// Lists the bindings
 #[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "The bindings, sorted by exchange and key", body = Vec<BindingReport>)))]
 pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
     Json(match only.queue {
@@ -230,7 +236,8 @@ pub async fn bind(
 /// Removes a binding; succeeds if it does not exist
 #[utoipa::path(delete, path = "/v1/bindings", tag = "queues", request_body = BindingReport,
     responses((status = 200, description = "The binding is removed, or did not exist", body = Nothing),
-        (status = "default", description = "The request is refused", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The request is rejected", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn unbind(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

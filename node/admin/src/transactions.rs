@@ -14,19 +14,21 @@ use super::nodes::Trial;
 use super::problem::{InBody, InPath, InQuery, Problem};
 use super::topics;
 
-/// Widens the list of transactions.
+/// Which transactions to list.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct WhichTransactions {
-    /// List every transactional id. The default is those whose transaction is open or ending.
+    /// List every transactional id. By default, only ids with an open, committing or aborting transaction are listed.
     all: Option<bool>,
 }
 
-/// The transactions that are open or ending
+/// Lists the transactions that are open, committing or aborting
 #[utoipa::path(get, path = "/v1/transactions", tag = "transactions", params(WhichTransactions),
-    responses((status = 200, description = "The transactions of the coordinators that answer, sorted by id", body = Vec<TransactionReport>,
-        headers(("flotilla-incomplete" = String, description = "Present if transactions may be missing, and says why")))))]
+    responses((status = 200, description = "The transactions of the coordinators that respond, sorted by id",
+        body = Vec<TransactionReport>,
+        headers(("flotilla-incomplete" = String,
+            description = "Present if transactions may be missing; contains the reason")))))]
 pub async fn list_transactions(
     State(rooms): State<Rooms>,
     InQuery(which): InQuery<WhichTransactions>,
@@ -35,10 +37,11 @@ pub async fn list_transactions(
     GatheredJson(rooms.groups.transactions(filter).await)
 }
 
-/// One transactional id, and its latest transaction
+/// Returns a transactional id and its latest transaction
 #[utoipa::path(get, path = "/v1/transactions/{id}", tag = "transactions", params(("id" = String, Path, description = "The transactional id")),
     responses((status = 200, description = "The id as its coordinator sees it", body = TransactionReport),
-        (status = "default", description = "There is no such id, or its coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "There is no such id, or its coordinator does not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn describe_transaction(
     State(rooms): State<Rooms>,
     InPath(id): InPath<String>,
@@ -51,7 +54,9 @@ pub async fn describe_transaction(
 #[utoipa::path(post, path = "/v1/transactions/{id}/abort", tag = "transactions", params(("id" = String, Path, description = "The transactional id")),
     request_body = Trial,
     responses((status = 200, description = "The transaction as it was before the abort or the dry run", body = TransactionReport),
-        (status = "default", description = "There is no such id, no transaction is open, or the coordinator does not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "There is no such id, no transaction is open, or the coordinator does not respond",
+            body = Problem, content_type = "application/problem+json")))]
 pub async fn abort_transaction(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -61,10 +66,11 @@ pub async fn abort_transaction(
     Ok(Json(rooms.groups.abort_transaction(&caller, &id, trial.dry_run).await?))
 }
 
-/// The partitions of a topic in which an open transaction holds readers up
+/// Lists the partitions of a topic in which an open transaction blocks consumers of committed records
 #[utoipa::path(get, path = "/v1/topics/{topic}/transactions", tag = "transactions", params(("topic" = String, Path, description = "The topic's name")),
     responses((status = 200, description = "The partitions, the one with the oldest transaction first", body = Vec<HeldPartition>,
-        headers(("flotilla-incomplete" = String, description = "Present if partitions may be missing, and says why"))),
+        headers(("flotilla-incomplete" = String,
+            description = "Present if partitions may be missing; contains the reason"))),
         (status = "default", description = "The topic does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn held_partitions(
     State(rooms): State<Rooms>,

@@ -15,23 +15,24 @@ use super::security::Changed;
 /// A user of the cluster.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct UserReport {
-    /// The name with which the user logs in.
+    /// The name that the user authenticates with.
     pub name: String,
-    /// `admin`, `operator`, `viewer`, or RabbitMQ's `policymaker` or `management`. Null for a user of messages only.
+    /// The role: `admin`, `operator`, `viewer`, `policymaker` or `management`. The last two come from RabbitMQ. Null
+    /// for a user who can use only the messaging protocols.
     pub role: Option<String>,
-    /// The user's tags, as RabbitMQ's tools see them.
+    /// The user's tags, as RabbitMQ tools see them.
     pub tags: Vec<String>,
-    /// The SASL mechanisms that the user's password serves. PLAIN stands for AMQP and HTTP too.
+    /// The SASL mechanisms that work with the user's password. PLAIN also covers AMQP and HTTP.
     pub mechanisms: Vec<String>,
 }
 
-/// A user to add, or what to change of one.
+/// A user to add, or the fields to change in an existing user.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserFields {
     /// The name of a new user.
     name: Option<String>,
-    /// A new user without one logs in by certificate only.
+    /// The password. A new user without a password can authenticate only with a client certificate.
     password: Option<String>,
     /// `admin`, `operator`, `viewer`, `policymaker`, `management` or `none`.
     role: Option<String>,
@@ -42,14 +43,16 @@ pub struct UserFields {
 pub struct UserChanged {
     #[serde(flatten)]
     pub changed: Changed,
-    /// This node's `amqp.users` has the same name, which counts unless the cluster has it or requires logins.
+    /// Whether this node's `amqp.users` setting has a user of the same name. That entry is ignored if the cluster has
+    /// the user or requires authentication.
     pub is_also_configured: bool,
 }
 
-/// The users of the cluster
+/// Lists the users of the cluster
 #[utoipa::path(get, path = "/v1/users", tag = "security", operation_id = "list_users",
     responses((status = 200, description = "The users, sorted by name", body = Vec<UserReport>),
-        (status = "default", description = "The caller is no administrator", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The caller is not an administrator", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<UserReport>> {
     Json(rooms.image().security().users.iter().map(|(name, user)| report(name, user)).collect())
 }
@@ -63,10 +66,12 @@ fn report(name: &str, user: &User) -> UserReport {
     UserReport { name: name.to_owned(), role, tags: user.tags.clone(), mechanisms }
 }
 
-/// Adds a user; an administrator also gets every grant in the default virtual host
+/// Adds a user; an administrator also gets all permissions in the default virtual host
 #[utoipa::path(post, path = "/v1/users", tag = "security", operation_id = "add_user", request_body = UserFields,
     responses((status = 200, description = "The user exists", body = UserChanged),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn add(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -86,7 +91,9 @@ pub async fn add(
 #[utoipa::path(post, path = "/v1/users/{user}", tag = "security", operation_id = "change_user", request_body = UserFields,
     params(("user" = String, Path, description = "The name of the user")),
     responses((status = 200, description = "The user is changed", body = UserChanged),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn change(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -100,11 +107,13 @@ pub async fn change(
     make(&rooms, &caller, &name, change).await
 }
 
-/// Removes a user, and ends its connections
+/// Removes a user and closes its connections
 #[utoipa::path(delete, path = "/v1/users/{user}", tag = "security", operation_id = "remove_user",
     params(("user" = String, Path, description = "The name of the user")),
     responses((status = 200, description = "The user is removed", body = UserChanged),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn remove(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -113,11 +122,13 @@ pub async fn remove(
     make(&rooms, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
 }
 
-/// Ends a user's connections, on all nodes and in all protocols; its clients may log in again
+/// Closes a user's connections on all nodes and protocols; its clients can authenticate again
 #[utoipa::path(post, path = "/v1/users/{user}/disconnect", tag = "security", operation_id = "disconnect_user",
     params(("user" = String, Path, description = "The name of the user")),
-    responses((status = 200, description = "The nodes end the connections", body = Changed),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The nodes close the connections", body = Changed),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn disconnect(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -126,10 +137,12 @@ pub async fn disconnect(
     Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::Disconnect(name)).await? }))
 }
 
-/// Copies the users of this node's amqp.users into the cluster, as operators with every grant
+/// Imports the users in this node's amqp.users setting, with the operator role and all virtual host permissions
 #[utoipa::path(post, path = "/v1/login/adopt", tag = "security", operation_id = "adopt_users",
-    responses((status = 200, description = "The names of the users that the cluster lacked", body = Vec<String>),
-        (status = "default", description = "Nothing was changed, unless the controller did not answer", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, description = "The names of the users that were added", body = Vec<String>),
+        (status = "default",
+            description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
+            content_type = "application/problem+json")))]
 pub async fn adopt(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,

@@ -22,40 +22,40 @@ pub struct Cluster {
     pub topics: usize,
     pub partitions: usize,
     pub leaderless: usize,
-    /// How many of the nodes that founded the cluster have not registered yet.
+    /// The number of the cluster's initial nodes that have not registered yet.
     #[serde(default)]
     #[schema(required = true)]
     pub founders_missing: usize,
     /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
     #[serde(default)]
     pub differences: Vec<Difference>,
-    /// A sentence for each node whose data folder contradicts this node's, because one of the two is an old copy.
+    /// A message for each node whose data directory conflicts with this node's, because one of the two is an old copy.
     #[serde(default)]
     pub forks: Vec<String>,
     pub nodes: Vec<NodeReport>,
 }
 
-/// Redis' strings, without their keys and values.
+/// Statistics about Redis strings.
 #[derive(Deserialize, Serialize, ToSchema)]
 pub struct Strings {
     /// The number of keys.
     pub keys: u64,
-    /// The bytes of their records.
+    /// The size of the strings' records in bytes.
     pub bytes: u64,
-    /// How much of their bound is used. At 100, SET refuses new keys.
+    /// The percentage of the size limit that is used. At 100, SET rejects new keys.
     pub used_percent: u8,
-    /// Whether a restore has begun and not ended. Until then no string can be set.
+    /// Whether a restore has started and is not complete. No string can be set during a restore.
     pub restoring: bool,
 }
 
-/// The cluster's health, as one node judges it.
+/// The cluster's health, as one node sees it.
 #[derive(Deserialize, Serialize, ToSchema)]
 pub struct Health {
-    /// Whether no finding is a problem.
+    /// True if no finding has the severity `problem`.
     pub healthy: bool,
-    /// The gravest first.
+    /// The health findings, most severe first.
     pub findings: Vec<FindingView>,
-    /// Absent while the archive is off.
+    /// The age of the archive. Absent while the archive is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveHealth>,
 }
@@ -63,21 +63,21 @@ pub struct Health {
 /// How old the archive is.
 #[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
 pub struct ArchiveHealth {
-    /// The time since the archive was last whole and equal to the cluster; null if no node knows it.
+    /// The time since the archive was last complete and up to date; null if unknown.
     pub age_seconds: Option<u64>,
 }
 
-/// A finding in words.
+/// A health finding, with a description and advice.
 #[derive(Deserialize, Serialize, ToSchema)]
 pub struct FindingView {
-    /// As in `/v1/findings` and the metric `flotilla_findings`.
+    /// The kind of finding, as in `/v1/findings` and the metric `flotilla_findings`.
     pub kind: String,
     pub severity: Severity,
-    /// The node that it is about, if it is about one.
+    /// The affected node, if the finding is about one node.
     pub node: Option<u32>,
-    /// What is so.
+    /// A description of the finding.
     pub what: String,
-    /// What to do.
+    /// The recommended action.
     pub advice: String,
 }
 
@@ -155,30 +155,30 @@ fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
 pub struct MoveView {
     pub topic: String,
     pub partition: i32,
-    /// Nodes before, the preferred leader first.
+    /// The nodes of the replicas before the move. The first is the preferred leader.
     pub from: Vec<u32>,
-    /// Nodes afterwards.
+    /// The nodes of the replicas after the move.
     pub to: Vec<u32>,
-    /// Bytes to copy; 0 if only another replica shall lead.
+    /// The number of bytes to copy; 0 if only the leader changes.
     pub bytes: u64,
     /// `waiting`, `copying`, `done`, `cancelled`, or `overtaken` by another change.
     pub state: String,
-    /// How much of the log the new replicas hold.
+    /// The percentage of the log that the new replicas have copied.
     pub copied_percent: Option<u8>,
 }
 
 /// What a rebalance would do.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct PlanView {
-    /// Bytes to copy in all.
+    /// The total number of bytes to copy.
     pub bytes: u64,
     pub moves: Vec<MoveView>,
-    /// Partitions that should move and do not.
+    /// The partitions that should move but cannot.
     pub stays: Vec<StayView>,
     pub nodes: Vec<LoadView>,
 }
 
-/// A partition that should move and does not.
+/// A partition that should move but cannot.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct StayView {
     pub topic: String,
@@ -186,7 +186,7 @@ pub struct StayView {
     pub why: String,
 }
 
-/// What a node carries before and after.
+/// The load of a node before and after a rebalance.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct LoadView {
     pub node: u32,
@@ -198,16 +198,16 @@ pub struct LoadView {
     pub bytes_after: u64,
 }
 
-/// A partition that would lose its majority.
+/// A partition that would lose its quorum.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct RiskView {
     pub topic: String,
     pub partition: i32,
-    /// Replicas in sync that would be left.
+    /// The number of in-sync replicas that would remain.
     pub left: usize,
-    /// Replicas that it needs.
+    /// The number of replicas that the partition needs for a quorum.
     pub needed: usize,
-    /// Whether waiting cannot help: it has one or two replicas, and needs them all.
+    /// Whether the partition has only one or two replicas. It then needs all of them, so waiting does not help.
     #[serde(default)]
     pub unavoidable: bool,
 }
@@ -226,15 +226,15 @@ pub struct OperationView {
     pub started_ms: i64,
     /// When the operation last changed, in ms since 1970.
     pub changed_ms: i64,
-    /// Partitions to move, or leaderships to hand over.
+    /// The number of partition moves or leadership transfers.
     pub total: u32,
-    /// How many of them are done.
+    /// The number of completed moves or transfers.
     pub finished: u32,
     /// Bytes to copy.
     pub bytes: u64,
-    /// Bytes of the moves that are done.
+    /// The number of bytes in completed moves.
     pub bytes_done: u64,
-    /// What it waits for, or how it ended.
+    /// What the operation is waiting for, or how it ended.
     pub note: String,
     /// The moves; empty unless the operation is requested by id. An ended operation keeps the first 150.
     #[serde(default)]
@@ -258,9 +258,9 @@ pub struct Begun {
 /// Whether a node can stop.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct CanStop {
-    /// Every partition keeps a majority of replicas in sync.
+    /// Whether every partition would keep a majority of its replicas in sync.
     pub safe: bool,
-    /// The partitions that would lose their majority.
+    /// The partitions that would lose their quorum.
     pub risks: Vec<RiskView>,
 }
 
@@ -273,7 +273,7 @@ pub struct Leaving {
     #[serde(default)]
     #[schema(required = true)]
     pub moves: Vec<MoveView>,
-    /// What partitions lose by it, in words.
+    /// Descriptions of the availability or redundancy that partitions lose through the operation.
     #[serde(default)]
     pub costs: Vec<String>,
 }
@@ -287,7 +287,7 @@ impl From<DrainPlan> for Leaving {
 /// The result of a leadership transfer.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct LedBy {
-    /// The id of the node that leads.
+    /// The id of the leader node.
     #[schema(value_type = u32)]
     pub node: NodeId,
 }

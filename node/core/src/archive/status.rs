@@ -14,44 +14,45 @@ const STALE_INTERVALS: u64 = 3;
 
 pub(super) type Reports = BTreeMap<NodeId, ArchiverReport>;
 
-/// The state of the archive. While it is off, nothing else is set.
+/// The status of the archive (the continuous backup). While the archive is disabled, only `enabled` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveStatus {
-    /// Whether the archive is on.
+    /// Whether the archive is enabled.
     pub enabled: bool,
-    /// The interval between two points.
+    /// The interval between recovery points.
     pub every_ms: Option<u64>,
-    /// How far back the points reach, at least.
+    /// The minimum time for which recovery points are kept.
     pub keep_ms: Option<u64>,
-    /// The archiver; null if no node with a place answers.
+    /// The archiver, which is the node that uploads the backups; null if no node with an archive location responds.
     #[schema(value_type = Option<u32>)]
     pub node: Option<NodeId>,
-    /// The archiver's `archive.to`.
+    /// The archive location, from the archiver's `archive.to` setting.
     pub place: Option<String>,
-    /// Whether the archiver has a key; null until it has looked for one.
+    /// Whether the archiver has an encryption key; null until the archiver has checked.
     pub is_encrypted: Option<bool>,
-    /// The time since the archive was last whole and equal to the cluster; null if no node knows it.
+    /// The time since the archive was last complete and up to date; null if unknown.
     pub age_ms: Option<u64>,
-    /// No archiver answers, or the archive was not whole and equal to the cluster for three intervals.
+    /// True if no archiver responds, or if the archive has not been complete and up to date for three intervals.
     pub is_stale: bool,
-    /// The newest point that the archiver knows.
+    /// The newest recovery point that the archiver knows.
     pub last_point: Option<StoredPoint>,
-    /// The copy that is running.
+    /// The progress of the running upload, if any.
     pub copying: Option<CopyProgress>,
-    /// Why the last round has failed.
+    /// The reason why the last backup attempt failed.
     pub error: Option<String>,
-    /// What an archiver has found missing or changed in its place, within about a day.
+    /// Missing or modified objects that an archiver has found in the archive location, within about the last day.
     pub damage: Option<String>,
-    /// What stops no point yet: nodes with a broken or another place or key, or old points that cannot be deleted.
+    /// Problems that do not prevent new recovery points yet: a node's archive location or key is unusable or differs
+    /// from the others, or old recovery points cannot be deleted.
     pub warnings: Vec<String>,
-    /// The archiver's rounds.
+    /// Counters of the archiver's backup attempts (rounds).
     pub rounds: RoundCount,
 }
 
-/// Names the round that a caller has asked for.
+/// Identifies the backup attempt (round) that the caller requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RoundTicket {
-    /// `rounds.run` of the archive's status. If that changes, ask again.
+    /// The value of `rounds.run` in the archive status. If that value changes, repeat the request.
     pub run: u32,
     /// The round has ended once `rounds.ended` of the status reaches this number.
     pub round: u64,

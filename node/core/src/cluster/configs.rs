@@ -29,11 +29,11 @@ pub struct Setting {
     pub default: Option<String>,
     /// Whether the value was set for the whole cluster.
     pub set: bool,
-    /// The overrides of single nodes, by node id.
+    /// The values that override the setting on individual nodes, by node id.
     pub nodes: BTreeMap<u32, String>,
     /// Whether the setting comes from each node's config file and cannot be changed here.
     pub read_only: bool,
-    /// The value is kept and shown, and has no effect; the documentation says why.
+    /// Whether the value is only stored and reported, and has no effect. `documentation` gives the reason.
     #[serde(default)]
     pub hint: bool,
     /// What the setting does.

@@ -22,7 +22,7 @@ use crate::peer::requests;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Two replicas of the controller or of a coordinator shard that do not hold the same state.
+/// Two replicas of the controller or of a coordinator shard whose states differ.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 pub struct Difference {
     /// The id of the Raft group.

@@ -25,7 +25,7 @@ const LEVEL_WAIT: Duration = Duration::from_secs(5);
 /// A feature whose level applies to the whole cluster.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct FeatureReport {
-    /// The name of the feature, as in Kafka's tools.
+    /// The name of the feature, as in Kafka tools.
     pub name: String,
     /// The current level; 0 means off.
     pub level: i16,

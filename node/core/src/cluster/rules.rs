@@ -14,40 +14,43 @@ use crate::base::Gathered;
 use crate::peer::requests;
 use crate::peer::security::{InsecureClient, Lack};
 
-/// What the rules say about a right.
+/// The result of a permission check.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct Decision {
-    /// Whether a closed cluster allows it.
+    /// Whether the operation is allowed when authorization is enabled.
     pub allowed: bool,
-    /// The role or the rule that decides, or what is missing.
+    /// The role, ACL or grant that decides, or the permission that is missing.
     pub why: String,
-    /// The command that allows it; null if no right is missing, or if no single rule fits.
+    /// The command that adds the permission; null if no permission is missing, or if no single ACL or grant is enough.
     pub command: Option<String>,
 }
 
-/// Something that a client has asked for, and that a closed cluster refuses.
+/// An operation that a client has requested, and that is denied when authorization is enabled.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub struct MissingRight {
     /// The name of the client's user.
     pub user: String,
-    /// The address that the user last asked from.
+    /// The client address of the latest request.
     pub address: String,
-    /// What the client has asked for.
+    /// The operation that the client requested.
     pub action: String,
-    /// The rule that refuses it, or what is missing.
+    /// The ACL or grant that denies the operation, or the permission that is missing.
     pub why: String,
-    /// An ACL denies it, so the refusal is meant, and does not stand in the way of closing.
+    /// Whether a deny ACL applies. Such a denial is intentional, so it does not prevent you from enabling
+    /// authorization.
     pub denied: bool,
-    /// The closed cluster serves it all the same, until `flotilla acl mode closed` makes the cluster strict.
+    /// Whether the operation is still allowed although authorization is enabled. Running `flotilla acl mode closed`
+    /// again makes authorization strict, which denies the operation.
     #[serde(default)]
     pub served: bool,
-    /// The command that allows it; null if no single rule fits, or if it would lift a deny or give power over security.
+    /// The command that adds the permission. Null if no single ACL or grant is enough, or if the command would remove a
+    /// deny ACL or give control over security.
     pub command: Option<String>,
-    /// What to know before running the command, or why there is none; mostly null.
+    /// A warning to read before you run the command, or the reason why there is no command. Usually null.
     pub warning: Option<String>,
-    /// How often the client has asked; null for a client without a login.
+    /// The number of requests; null for an unauthenticated client.
     pub times: Option<u64>,
-    /// When it last asked, in ms since 1970; null for a client without a login.
+    /// The time of the latest request, in ms since 1970; null for an unauthenticated client.
     pub last_ms: Option<i64>,
 }
 

@@ -25,7 +25,7 @@ pub struct GroupReport {
     pub group: GroupId,
     /// `controller` or `topic-partition`.
     pub name: String,
-    /// The leader this replica knows.
+    /// The leader, as far as this replica knows.
     #[schema(value_type = Option<u32>)]
     pub leader: Option<NodeId>,
     /// The Raft term, which is also the leader epoch.
@@ -38,7 +38,7 @@ pub struct GroupReport {
     pub asleep: bool,
     /// Last log index on this node.
     pub last_index: u64,
-    /// Committed index known here.
+    /// The highest committed index that this node knows.
     pub committed: u64,
     /// The index of the last entry that this replica has applied.
     pub applied: u64,
@@ -60,9 +60,9 @@ pub struct NodeReport {
     pub addresses: NodeAddresses,
     /// Rack, if set.
     pub rack: Option<String>,
-    /// Whether the node's heartbeats arrive. Always true for the answering node.
+    /// Whether the node's heartbeats arrive. Always true for the responding node.
     pub alive: bool,
-    /// The running nodes that this node cannot talk to, although other nodes reach both.
+    /// The running nodes that this node cannot reach, although other nodes can reach both.
     #[serde(default)]
     #[schema(value_type = Vec<u32>)]
     pub cut_from: Vec<NodeId>,
@@ -70,18 +70,19 @@ pub struct NodeReport {
     pub leads: usize,
     /// Whether the node leads the controller.
     pub controller: bool,
-    /// `serving`, `drained` (it leads nothing) or `leaving` (it holds nothing).
+    /// `serving`, `drained` (the node may not lead partitions) or `leaving` (the node may not store replicas).
     #[serde(default)]
     #[schema(required = true)]
     pub duty: String,
-    /// The peer and storage formats of the node's build. Null if the answering node has not heard from it yet.
+    /// The peer and storage formats that the node supports. Null if the responding node has not heard from it yet.
     pub formats: Option<crate::seams::formats::Formats>,
-    /// Only in `/v1/nodes`. Absent if the node does not answer, or its newest peer format is below 16.
+    /// The node's version and resource usage, only in `/v1/nodes`. Absent if the node does not respond, or if its
+    /// newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<super::NodeState>,
 }
 
-/// Where a node's listeners are reached.
+/// The addresses of a node's listeners.
 #[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
 pub struct NodeAddresses {
     /// Kafka address.
@@ -147,12 +148,12 @@ pub struct PartitionReport {
     pub clean_end: i64,
     /// Last Raft entry removed from the log, if any was.
     pub purged: Option<u64>,
-    /// Raft index of the newest checkpoint: the log can be purged to a checkpoint only.
+    /// The Raft index of the newest checkpoint. The log can be purged only up to a checkpoint.
     pub checkpoint: Option<u64>,
     /// The bytes needed for the records from the log start on.
     pub retained_bytes: u64,
-    /// What holds the bytes: `retention` (not reached), `checkpoint` (none at the log start), `slow follower on node
-    /// N`, `purge under way` or `nothing`.
+    /// Why the disk space is not freed: `retention` (the limit is not reached), `checkpoint` (there is no checkpoint at
+    /// the log start), `slow follower on node N`, `purge under way` or `nothing`.
     pub pinned_by: String,
 }
 

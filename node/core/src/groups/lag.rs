@@ -50,9 +50,10 @@ struct Report {
     rows: Vec<Row>,
 }
 
-/// A consumer group as `/v1` and the command line show it. `ConsumerGroup` travels between nodes, and cannot grow.
+/// A consumer group, as the admin API and the command line show it.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ShownGroup {
+    // `ConsumerGroup` is sent between nodes and cannot gain fields, so new fields belong in this struct.
     #[serde(flatten)]
     pub group: ConsumerGroup,
     /// Whether the lag of a partition is unknown, so that `lag` is only a lower bound.

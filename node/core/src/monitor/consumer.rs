@@ -18,28 +18,28 @@ use crate::peer::tools::ChartTarget;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConsumerKind {
-    /// A consumer group of Kafka.
+    /// A Kafka consumer group.
     KafkaGroup,
-    /// The workers of a queue.
+    /// The consumers of a queue.
     Queue,
-    /// A named cursor without leases on a Redis stream.
+    /// A Redis consumer group: a named cursor on a Redis stream, without automatic redelivery.
     RedisGroup,
-    /// A named cursor with leases.
+    /// A JetStream consumer: a named cursor with automatic redelivery.
     JetstreamConsumer,
     /// Any other named cursor.
     Cursor,
-    /// A share group of Kafka, which has a named cursor in each partition.
+    /// A Kafka share group, which has a named cursor in each partition.
     ShareGroup,
 }
 
 /// The log that a consumer reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConsumedLog {
-    /// The name of the stream or queue, or else of the topic.
+    /// The name of the stream or queue. For a plain topic, the name of the topic.
     pub name: String,
     /// `topic`, `queue`, `rabbitmq_stream`, `redis_stream`, `jetstream_stream` or `bucket`.
     pub kind: String,
-    /// The virtual host of the stream or queue; `/` for another topic.
+    /// The virtual host of the stream or queue; `/` for a plain topic.
     pub vhost: String,
     /// The name of the topic.
     pub topic: String,
@@ -47,29 +47,30 @@ pub struct ConsumedLog {
     pub partition: Option<i32>,
 }
 
-/// A consumer of one log. A figure that is not known is null.
+/// A consumer of one log. Unknown values are null.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ConsumerStatus {
     /// The name of the group, the queue or the cursor.
     pub name: String,
     /// How the consumer reads its log.
     pub kind: ConsumerKind,
-    /// Null for a Kafka group that reads no topic.
+    /// The log that the consumer reads; null for a Kafka group that reads no topic.
     pub log: Option<ConsumedLog>,
-    /// The members of a group, the workers of a queue, or the consumers that a cursor knows, connected or not.
+    /// The number of group members, queue consumers or cursor consumers. A cursor also counts disconnected consumers.
     pub members: Option<u64>,
-    /// The messages that no member has got yet. For a Kafka group, the records beyond its committed offsets.
+    /// The number of messages not yet delivered. For a Kafka group, the number of records after its committed offsets.
     pub waiting: Option<u64>,
-    /// The messages that a member has, and has not acknowledged. For a Kafka group only its members know them.
+    /// The number of messages that are delivered and not yet acknowledged. Unknown for a Kafka consumer group.
     pub in_flight: Option<u64>,
-    /// How many messages have ever died in a share group or a named cursor; null for other consumers.
+    /// The total number of messages that a share group or named cursor has marked as dead; null for other consumers.
     #[serde(default)]
     pub dead: Option<u64>,
-    /// The age of the oldest message that is waiting or in flight, in seconds; 0 without one.
+    /// The age of the oldest message that is waiting or in flight, in seconds; 0 if there is none.
     pub lag_seconds: Option<f64>,
-    /// Whether some messages could not be counted, so that `waiting` and `lag_seconds` are at most lower bounds.
+    /// Whether some messages could not be counted, so that `waiting` and `lag_seconds` may be too low or unknown.
     pub partial: bool,
-    /// Whether the consumer goes with its client, as a watcher of a bucket does. It causes no finding and no alert.
+    /// Whether the consumer is deleted when its client leaves, as for a watcher of a bucket. Ephemeral consumers cause
+    /// no health findings or alerts.
     pub ephemeral: bool,
     /// When the pause of a JetStream consumer ends, in ms since 1970; null unless it is known to be paused.
     #[serde(default)]

@@ -16,76 +16,79 @@ use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warni
 use crate::config::units::rounded_duration;
 use crate::cursors::{CursorBound, ReachedBound};
 
-/// How grave a finding is, the gravest first.
+/// The severity of a health finding, from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// The cluster is not healthy.
     Problem,
-    /// The cluster serves, and something should change.
+    /// The cluster works, but needs attention.
     Warning,
-    /// Worth knowing.
+    /// For information only.
     Note,
 }
 
-/// Something that is so among nodes and partitions. The variants are in the order of their gravity.
+/// A health finding about nodes or partitions. The kinds are ordered from most to least severe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Finding {
-    /// Two data folders contradict each other, because one is an old copy.
+    /// Two data directories conflict, because one is an old copy.
     Fork { reason: String },
     /// Two replicas of the controller or of a coordinator shard differ.
     ReplicasDiffer { difference: Difference },
-    /// The answering node reaches no majority of the controller's voters, for want of these.
+    /// The responding node cannot reach a controller quorum. `missing` lists the unreachable voters.
     NoMajority { missing: Vec<u32> },
     /// The controller has no leader.
     NoController,
-    /// This many partitions have no leader.
+    /// Some partitions have no leader.
     Leaderless { partitions: u64 },
     /// The disk of a node is nearly full. `advice` names its largest topics, and how to free space.
     DiskLow { node: u32, advice: String },
     /// A node sends no heartbeats.
     NodeDown { node: u32 },
-    /// Two running nodes do not hear each other.
+    /// Two running nodes cannot reach each other.
     LinkCut { nodes: [u32; 2] },
-    /// Two nodes tell clients the same address.
+    /// Two nodes advertise the same address to clients.
     SharedAddress { nodes: [u32; 2], address: String },
-    /// A node shows a certificate that has expired or is not valid yet, or whose signer is so.
+    /// A node's certificate, or the certificate of its issuer, has expired or is not valid yet.
     CertificateInvalid { node: u32, reason: String },
-    /// A node runs and does not serve.
+    /// A node is running but is not ready to serve clients.
     NodeUnready { node: u32, reason: String },
-    /// This many of the nodes that founded the cluster have not registered.
+    /// Some of the cluster's initial nodes have not registered.
     FoundersMissing { nodes: u64 },
-    /// This many partitions have a replica that is down or out of sync.
+    /// Some partitions have a replica that is down or out of sync.
     UnderReplicated { partitions: u64 },
-    /// No archiver answers, or the archive was not whole and equal to the cluster for three intervals. The age is null
-    /// if no node knows it.
+    /// No archiver responds, or the archive has not been complete and up to date for three intervals. The age is null
+    /// if unknown.
     ArchiveStale { age_seconds: Option<u64>, reason: String, advice: String },
-    /// The archiver has found an object of the archive missing or changed.
+    /// The archiver has found a missing or modified object in the archive.
     ArchiveDamaged { reason: String },
-    /// The archive gets its points, but nodes differ in its place or key, or old points cannot be deleted.
+    /// Recovery points are being created, but nodes have different archive locations or keys, or old recovery points
+    /// cannot be deleted.
     ArchiveAtRisk { reason: String },
-    /// A node keeps standing still, so that failovers wait longer.
+    /// A node stalls repeatedly, which makes failover slower.
     NodeStalls { node: u32 },
-    /// The clock of a node is far from the time of the majority. A clock that is behind is ahead by less than 0.
+    /// A node's clock differs greatly from the majority's. `ahead_seconds` is negative if the clock is behind.
     ClockWrong { node: u32, ahead_seconds: i64 },
-    /// The clocks of two nodes are far apart, the earlier first, and no majority says which is right.
+    /// The clocks of two nodes differ greatly, and no majority shows which is correct. The node with the earlier time
+    /// is listed first.
     ClocksDiffer { nodes: [u32; 2], seconds: u64 },
-    /// These topics have two replicas, and stop while either is away.
+    /// These topics have two replicas, so they are unavailable while either replica is down.
     TwoReplicas { topics: Vec<String> },
     /// These topics have one replica, although there are more nodes.
     OneReplica { topics: Vec<String> },
-    /// A bound stops the work of a queue or of a named cursor.
+    /// A queue or a named cursor is blocked because it has reached a limit.
     BoundReached { reached: ReachedBound },
-    /// A share group gets nothing from a partition, where a cursor of another protocol has its name.
+    /// A share group cannot read a partition, because a cursor of another protocol has the same name there.
     ShareGroupBlocked { reached: ReachedBound },
-    /// A transaction is open for half of its timeout and at least a minute. `held` has waited longest for it.
+    /// A transaction has been open for half of its timeout and for at least a minute. `held` is the partition that has
+    /// been blocked the longest.
     LongTransaction { held: HeldPartition },
-    /// The cluster is closed and not strict, so it serves some requests that no ACL allows.
+    /// Authorization is enabled but not strict, so the cluster allows some requests that no ACL allows.
     LenientRules,
     /// A node is drained.
     Drained { node: u32 },
-    /// A node is decommissioned, and not removed.
+    /// A node is decommissioned but not yet removed.
     Leaving { node: u32 },
 }
 
@@ -312,22 +315,22 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Something that is so among consumers. It never counts against the cluster's health.
+/// A health finding about consumers. These findings never make the cluster unhealthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Backlog {
-    /// A record has waited a minute for a group. `slowest` is the client id of the member that is furthest behind, if a
-    /// member owns such a partition.
+    /// A group's lag is at least a minute. `slowest` is the client id of the member that is furthest behind, if a
+    /// lagging partition is assigned to a member.
     GroupBehind { group: String, lag: Lag, slowest: Option<String> },
-    /// A queue without consumers has taken dead letters, and holds this many messages.
+    /// A queue has received dead letters and has no consumers. `messages` is the number of messages in the queue.
     DeadLetters { vhost: String, queue: String, messages: u64 },
-    /// A consumer has held a message for a minute or more.
+    /// A consumer has left a message unacknowledged for at least a minute.
     Unacknowledged { vhost: String, queue: String, held_ms: u64 },
-    /// A queue has this many ready messages and no consumer.
+    /// A queue has ready messages and no consumers.
     Unconsumed { vhost: String, queue: String, messages: u64 },
-    /// A message has waited a minute for a named cursor, a share group, or the workers of a queue.
+    /// The lag of a named cursor, a share group or a queue's consumers is at least a minute.
     ConsumerBehind { consumer: String, consumer_kind: ConsumerKind, log: ConsumedLog, lag: Lag, members: u64 },
-    /// A message has waited a minute for a JetStream consumer that is paused until this time, in ms since 1970.
+    /// The lag of a paused JetStream consumer is at least a minute. The pause ends at `until_ms`, in ms since 1970.
     ConsumerPaused { consumer: String, log: ConsumedLog, lag: Lag, until_ms: i64 },
 }
 

@@ -11,14 +11,14 @@ use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
 /// A consumer is slow once a record has waited for it this long.
 pub(super) const SLOW_MS: u64 = 60_000;
 
-/// The lag of some partitions together; ordered by age first.
+/// The combined lag of several partitions. Lags are compared by age first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 pub struct Lag {
     /// The age of the oldest unread record, in milliseconds.
     pub ms: u64,
     /// The number of unread records.
     pub records: u64,
-    /// Whether the lag of a partition is unknown, so that both figures are only lower bounds.
+    /// Whether the lag of a partition is unknown, so that `ms` and `records` may be too low.
     pub partial: bool,
 }
 

@@ -23,24 +23,24 @@ use crate::metrics::{LongTransactionLabel, TransactionRow};
 /// The long transactions that findings and a node's metrics name, the oldest first.
 const NAMED_MAX: usize = 32;
 
-/// A partition with open transactions. Readers of committed records wait there for the oldest of them.
+/// A partition with open transactions. Consumers of committed records cannot read past the oldest open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldPartition {
     /// The partition.
     pub log: ConsumedLog,
     /// The first offset of the oldest open transaction.
     pub last_stable_offset: i64,
-    /// The number of offsets from there to the end of the partition.
+    /// The number of offsets between the last stable offset and the end of the partition.
     pub records: u64,
     /// The number of open transactions.
     pub open: usize,
-    /// The transactional id of the oldest; null if no coordinator names it.
+    /// The transactional id of the oldest open transaction; null if no coordinator reports it.
     pub transactional_id: Option<String>,
-    /// The producer id of the oldest.
+    /// The producer id of the oldest open transaction.
     pub producer_id: i64,
-    /// How long ago the oldest wrote its first record here.
+    /// The time since the oldest open transaction wrote its first record to this partition.
     pub age_ms: u64,
-    /// The timeout of the oldest; null if no coordinator names it.
+    /// The timeout of the oldest open transaction; null if no coordinator reports it.
     pub timeout_ms: Option<u64>,
 }
 

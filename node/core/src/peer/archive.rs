@@ -46,10 +46,10 @@ pub struct GoodRound {
     pub age_ms: u64,
 }
 
-/// The rounds of one process. A round stores a point, finds nothing new, or fails.
+/// Counters of one archiver's backup attempts (rounds). A round stores a recovery point, finds no new data, or fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RoundCount {
-    /// Changes with the archiver, and with each of its starts.
+    /// An id that changes when the archiver restarts or another node becomes the archiver.
     pub run: u32,
     /// How many rounds have begun.
     pub begun: u64,
@@ -57,22 +57,22 @@ pub struct RoundCount {
     pub ended: u64,
 }
 
-/// A point of the archive.
+/// A recovery point in the archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredPoint {
-    /// The name of the point in the archive's place.
+    /// The name of the recovery point in the archive location.
     pub name: String,
-    /// The moment that the point shows, in milliseconds since 1970.
+    /// The time of the cluster state that the recovery point contains, in milliseconds since 1970.
     pub time_ms: i64,
-    /// Whether the point lacks a partition, or its newest writes.
+    /// Whether the recovery point lacks a partition, or the newest writes of a partition.
     pub is_partial: bool,
 }
 
-/// How far a running copy is.
+/// The progress of a running upload to the archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CopyProgress {
-    /// The bytes that are copied, before compression.
+    /// The number of bytes copied so far, before compression.
     pub bytes: u64,
-    /// An estimate of all bytes to copy.
+    /// The estimated total number of bytes to copy.
     pub total_bytes: u64,
 }

@@ -46,7 +46,7 @@ impl<'de> Deserialize<'de> for Frames {
     }
 }
 
-/// What a node held while it paused.
+/// The state of a node during the pause for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeCut {
     /// The time, in milliseconds since 1970.
@@ -57,18 +57,18 @@ pub struct NodeCut {
     /// The position and size of each replica on the node, by Raft group.
     #[schema(value_type = BTreeMap<String, serde_json::Value>)]
     pub replicas: BTreeMap<GroupId, ReplicaCut>,
-    /// The Raft groups that end with an exclusive queue, and so with a restore.
+    /// The Raft groups that are deleted with an exclusive queue, and therefore do not survive a restore.
     #[serde(default)]
     #[schema(value_type = Vec<u32>)]
     pub exclusive: BTreeSet<GroupId>,
-    /// The users, the CA and the switches are left out of the metadata, because no administrator asked.
+    /// Whether the metadata omits users, the CA and security requirements, because the caller is not an administrator.
     #[serde(default)]
     pub lacks_security: bool,
-    /// The names of the Raft groups that only unapplied entries of the node's controller create.
+    /// The names of the Raft groups that are created by controller entries which the node has not applied yet.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
     pub unapplied_names: BTreeMap<GroupId, String>,
-    /// The Raft groups whose replica the node has yet to open, as after its start.
+    /// The Raft groups whose replica the node has not opened yet, for example just after it started.
     #[serde(default)]
     #[schema(value_type = Vec<u32>)]
     pub opening: BTreeSet<GroupId>,

@@ -16,7 +16,7 @@ pub struct ConnectionReport {
     /// The node that the client is connected to.
     #[schema(value_type = u32)]
     pub node: NodeId,
-    /// The user that logged in; empty until then.
+    /// The authenticated user; empty before authentication.
     pub user: String,
     /// The virtual host of the connection; empty in a protocol that has none.
     pub vhost: String,
@@ -30,8 +30,8 @@ pub struct ConnectionReport {
     pub port: u16,
     /// When the client connected, in milliseconds since 1970.
     pub connected_ms: i64,
-    /// The client's properties, such as product, version and platform; `tls` if it is encrypted. In every protocol,
-    /// `connection_name` is the name that the client has given itself.
+    /// The client's properties, such as product, version and platform. `tls` is present if the connection is encrypted.
+    /// In every protocol, `connection_name` is the name that the client has given itself.
     pub client: BTreeMap<String, String>,
     /// The number of open AMQP channels.
     pub channels: usize,
@@ -46,11 +46,11 @@ pub struct ClientReport {
     #[serde(default = "amqp")]
     #[schema(required = true)]
     pub protocol: String,
-    /// Null if the connection's node runs 0.2.0, which does not count it.
+    /// The connection's traffic; null if its node runs version 0.2.0, which does not measure traffic.
     pub traffic: Option<ClientTraffic>,
 }
 
-/// The bytes on a connection's socket, those of TLS included, and how long quotas have delayed it.
+/// The bytes transferred on a connection, including TLS overhead, and the time for which quotas have throttled it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClientTraffic {
     /// The bytes that the node has received from the client.

@@ -67,27 +67,28 @@ pub struct CursorDeliveries {
     pub pulls: Option<usize>,
 }
 
-/// Where a named cursor stands.
+/// The statistics of a named cursor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CursorFigures {
-    /// Messages that are left to hand out; with compaction or transactions, an upper bound.
+    /// The number of messages not yet delivered. With compaction or transactions, the true number can be lower.
     pub unread: u64,
-    /// Those of them that the cursor's filter may not pass, since they have yet to be compared with it. Absent if 0.
+    /// The number of unread messages that have not been checked against the cursor's filter yet. Absent if 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unfiltered: u64,
-    /// Messages that a consumer has, and has not acknowledged.
+    /// The number of messages that are delivered and not yet acknowledged.
     pub pending: u64,
-    /// The pending messages whose record has left the log.
+    /// The number of pending messages whose record has been deleted from the log.
     pub pending_without_record: u64,
-    /// Messages that retention or a trim has ever taken before they were handed out.
+    /// The total number of messages that retention or a trim deleted before they were delivered.
     pub lost: u64,
-    /// How often a message has reached the delivery limit.
+    /// The number of times that a message has reached the delivery limit.
     pub dead: u64,
-    /// Dead messages whose dead letter has yet to reach the dead-letter topic.
+    /// The number of dead messages that have not been copied to the dead-letter topic yet.
     pub dead_waiting: u64,
-    /// Dead messages that a redrive makes unread again.
+    /// The number of dead messages that can be redriven.
     pub revivable: u64,
-    /// Dead messages whose record has left the log, so that only the dead-letter topic can have them.
+    /// The number of dead messages whose record has been deleted from the log. Only the dead-letter topic can still
+    /// contain them.
     pub dead_without_record: u64,
     /// The number of consumers that the cursor knows, connected or not.
     pub consumers: u64,
@@ -105,12 +106,12 @@ impl CursorFigures {
     }
 }
 
-/// A queue or a named cursor whose work a bound stops.
+/// A queue or a named cursor that is blocked because it has reached a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReachedBound {
-    /// The bound that is reached.
+    /// The limit that was reached.
     pub bound: CursorBound,
-    /// The virtual host of the queue or stream; `/` for another topic.
+    /// The virtual host of the queue or stream; `/` for a plain topic.
     pub vhost: String,
     /// The name of the queue, the stream or the topic.
     pub name: String,
@@ -118,27 +119,27 @@ pub struct ReachedBound {
     pub partition: Option<i32>,
     /// The name of the cursor; null for the queue itself.
     pub cursor: Option<String>,
-    /// The keys with the most messages in a full look-ahead, the hottest first.
+    /// The keys with the most messages in a full look-ahead window, most frequent first.
     pub keys: Vec<HotKey>,
 }
 
-/// A bound of a queue or of a named cursor.
+/// A limit of a queue or of a named cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CursorBound {
-    /// The messages whose keys are known for order by key.
+    /// The look-ahead window: the messages whose keys are tracked for ordering by key.
     LookAhead,
-    /// The messages that a queue's consumers hold.
+    /// The number of a queue's unacknowledged messages.
     Unacknowledged,
     /// The memory for a queue's delays, expiry times and priorities.
     Times,
     /// The memory for a named cursor's pending messages.
     Pending,
-    /// The memory for the keys of Redis' strings, or the bytes of their values. Reported when it is nearly reached.
+    /// The memory for the keys of Redis strings, or the size of their values. Reported shortly before it is reached.
     Strings,
-    /// A log has one cursor of each name, and another protocol's has that of a share group.
+    /// Cursor names are unique in a log, and a cursor of another protocol already has the share group's name.
     Name,
-    /// The memory for a share group's dead letters that cannot leave. Reported long before it is reached.
+    /// The memory for a share group's dead letters that cannot be sent. Reported long before it is reached.
     Letters,
 }
 
@@ -156,7 +157,7 @@ pub struct StringsState {
     pub version: u64,
 }
 
-/// A message that a named cursor is not done with.
+/// An unread, pending or dead message of a named cursor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CursorMessage {
     /// The offset of the message's record.
@@ -165,13 +166,13 @@ pub struct CursorMessage {
     pub id: String,
     /// The state of the message in this cursor.
     pub state: CursorMessageState,
-    /// The consumer that has a pending message.
+    /// The consumer that a pending message was delivered to.
     pub consumer: Option<String>,
-    /// How often a pending message was delivered.
+    /// The number of times that a pending message was delivered.
     pub deliveries: Option<u64>,
     /// When a pending message was last delivered, in ms since 1970.
     pub delivered_ms: Option<i64>,
-    /// The record with its first 8 headers, each text cut at 160 bytes. Null if it has left the log.
+    /// The record with its first 8 headers. Each string is truncated to 160 bytes. Null if the record has been deleted.
     pub record: Option<RecordView>,
 }
 
@@ -179,9 +180,9 @@ pub struct CursorMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CursorMessageState {
-    /// No consumer has the message yet.
+    /// The message has not been delivered yet.
     Unread,
-    /// A consumer has the message, and has not acknowledged it.
+    /// The message is delivered and not yet acknowledged.
     Pending,
     /// The message has reached the delivery limit.
     Dead,

@@ -167,18 +167,18 @@ pub enum Answered {
     Frames(Option<Frames>),
 }
 
-/// The version of a node and what it uses of its machine. A figure that the system does not give is null.
+/// The version and resource usage of a node. A value is null if the operating system does not provide it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct NodeState {
     /// The version of Flotilla.
     pub version: String,
     /// Time since the node started.
     pub uptime_ms: u64,
-    /// Size of the store in the data folder.
+    /// Size of the store in the data directory.
     pub disk_used_bytes: Option<u64>,
-    /// Free space on the disk of the data folder.
+    /// Free space on the disk that contains the data directory.
     pub disk_free_bytes: Option<u64>,
-    /// With less free space the node refuses writes.
+    /// The node rejects writes when free disk space falls below this value.
     pub disk_free_bytes_min: u64,
     /// Resident memory of the process.
     pub memory_bytes: Option<u64>,
@@ -188,7 +188,7 @@ pub struct NodeState {
     pub files_open: Option<u64>,
     /// The limit of open files.
     pub files_max: u64,
-    /// Why the node does not serve, as `/readyz` says; null while it serves.
+    /// The reason why the node is not ready, as reported by `/readyz`; null if the node is ready.
     pub not_ready: Option<String>,
 }
 
@@ -201,7 +201,7 @@ pub struct Channels {
     pub single_active: BTreeMap<GroupId, ConsumerKey>,
 }
 
-/// A consumer group that was made to rebalance.
+/// The result of triggering a rebalance of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Rebalanced {
     /// The group before the request.
@@ -249,7 +249,7 @@ pub struct ConsumerGroup {
     pub members: Vec<GroupMember>,
     /// The number of unread records, summed over the partitions whose lag is known.
     pub lag: i64,
-    /// The partitions that are assigned or have a committed offset; of a share group, all of its topics'.
+    /// The partitions that are assigned or have a committed offset. For a share group, all partitions of its topics.
     pub partitions: Vec<PartitionLag>,
 }
 
@@ -284,11 +284,11 @@ pub struct PartitionLag {
     /// The committed offset, which is the next one to read. Null if the group has committed none. For a share
     /// group, the offset of its oldest unfinished record.
     pub committed: Option<i64>,
-    /// The offset after the last record. Null if the partition's leader does not answer.
+    /// The offset after the last record. Null if the partition's leader does not respond.
     pub end: Option<i64>,
-    /// Records to read: from the committed offset to the end; from the log start if that is higher, or nothing is
-    /// committed. It is 0 if only markers of transactions and less than 4 MiB of aborted records are left. For a
-    /// share group, its unread and pending records.
+    /// The number of records between the committed offset and the end. The count starts at the log start instead if
+    /// that is higher, or if no offset is committed. The lag is 0 if only transaction markers and less than 4 MiB of
+    /// aborted records remain. For a share group, the lag is the number of unread and pending records.
     pub lag: Option<i64>,
     /// The age of the next record to read, in seconds. It is 0 if the group has read everything.
     pub lag_seconds: Option<f64>,
@@ -300,7 +300,7 @@ pub struct PartitionLag {
     pub host: Option<String>,
 }
 
-/// The members of a group as its leader sees them.
+/// The members of a Raft group, as its leader sees them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Quorum {
     /// The node that leads the group.
@@ -308,7 +308,7 @@ pub struct Quorum {
     pub leader: NodeId,
     /// The leader's Raft term.
     pub term: u64,
-    /// Last entry known to be on a majority.
+    /// The index of the last entry that is known to be stored on a majority of replicas.
     pub committed: u64,
     /// The voters and then the learners, each ordered by node.
     pub members: Vec<Member>,
@@ -324,7 +324,7 @@ pub struct Member {
     pub votes: bool,
     /// The index of the last entry that the replica is known to hold.
     pub matched: Option<u64>,
-    /// Milliseconds since the replica last answered the leader; 0 for the leader itself.
+    /// Milliseconds since the replica last responded to the leader; 0 for the leader itself.
     pub heard_ms_ago: Option<u64>,
     /// Whether the replica holds the leader's whole log.
     pub is_caught_up: bool,

@@ -182,7 +182,7 @@ pub struct QueueCounts {
     pub unacked: u64,
     /// Waiting for a delay to pass, or for a Kafka transaction to end.
     pub delayed: u64,
-    /// Dead and not yet moved to a dead-letter queue.
+    /// Waiting to be moved to a dead-letter queue.
     pub dead_pending: u64,
     /// The number of consumers.
     pub consumers: u64,
@@ -200,7 +200,7 @@ pub enum PeekState {
     Unacked,
     /// Waiting for a delay to pass.
     Delayed,
-    /// Dead and not yet moved to a dead-letter queue.
+    /// Waiting to be moved to a dead-letter queue.
     Dead,
 }
 
@@ -224,13 +224,14 @@ pub struct Peeked {
 pub struct QueueStats {
     /// Messages in the queue by state.
     pub counts: QueueCounts,
-    /// Dead messages by reason.
+    /// The number of dead-lettered or dropped messages, by reason.
     pub dead: Deaths,
     /// Counts and rates of published and delivered messages.
     pub traffic: QueueTraffic,
 }
 
-/// Messages that ever died in a queue, by reason: dropped, unless the queue has a dead-letter exchange.
+/// The total number of messages that a queue has dead-lettered, by reason. If the queue has no dead-letter exchange,
+/// these messages are dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Deaths {
     /// Rejected by a consumer.
@@ -239,7 +240,7 @@ pub struct Deaths {
     pub expired: u64,
     /// Redelivered more often than the delivery limit allows.
     pub delivery_limit: u64,
-    /// Dropped or refused because the queue was full.
+    /// Dropped or rejected because the queue was full.
     pub maxlen: u64,
 }
 
@@ -262,7 +263,7 @@ pub struct QueueTraffic {
     pub published: u64,
     /// Messages published per second, averaged over the last few seconds.
     pub publish_rate: f64,
-    /// Deliveries by the current leader, including gets.
+    /// Deliveries by the current leader, including `basic.get`.
     pub delivered: u64,
     /// Deliveries per second, averaged over the last few seconds.
     pub deliver_rate: f64,

@@ -81,7 +81,7 @@ pub struct ReplicaState {
     pub node: NodeId,
     /// Whether the replica is a voter.
     pub votes: bool,
-    /// The number of entries that the replica lacks; null until it has answered this leader.
+    /// The number of entries by which the replica is behind; null until the replica has responded to this leader.
     pub lag: Option<u64>,
 }
 
@@ -126,12 +126,12 @@ impl<R> Scanned<R> {
 pub struct LabelledRecord {
     #[serde(flatten)]
     pub view: RecordView,
-    /// The state of the record's transaction. Absent if that is committed, or if there is none.
+    /// The state of the record's transaction. Absent if the record is committed or belongs to no transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction: Option<Uncommitted>,
 }
 
-/// Why readers of committed records do not get a record.
+/// The reason why consumers of committed records do not receive a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Uncommitted {
@@ -141,8 +141,8 @@ pub enum Uncommitted {
     Aborted,
 }
 
-/// A record as text of bounded length. Control characters and bytes that are not UTF-8 are escaped, and `…` ends a text
-/// that was cut.
+/// A record as text of limited length. Control characters and bytes that are not UTF-8 are escaped. A truncated string
+/// ends with `…`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordView {
     /// The number of the record's partition.
@@ -153,7 +153,7 @@ pub struct RecordView {
     pub timestamp_ms: i64,
     /// The key: its first 160 bytes in a list, its first 64 KiB in a single record.
     pub key: Option<String>,
-    /// The value, cut like the key.
+    /// The value, truncated like the key.
     pub value: Option<String>,
     /// The size of the whole value in bytes.
     pub value_bytes: u64,
@@ -161,7 +161,7 @@ pub struct RecordView {
     pub headers: Vec<RecordField>,
     /// The envelope, properties and headers that an AMQP client sees; empty in a list.
     pub amqp: Vec<RecordField>,
-    /// Where and why the message died, if it is a dead letter.
+    /// Where and why the message was dead-lettered, if it is a dead letter.
     pub death: Option<LastDeath>,
 }
 
@@ -177,7 +177,7 @@ pub struct RecordField {
 /// The newest entry of a dead letter's `x-death`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastDeath {
-    /// The queue that the message died in.
+    /// The queue that dead-lettered the message.
     pub queue: String,
     /// `rejected`, `expired`, `delivery_limit` or `maxlen`, as in RabbitMQ.
     pub reason: String,
@@ -202,7 +202,7 @@ pub struct Stretch {
     pub from: i64,
     /// The offset after the last one.
     pub end: i64,
-    /// The messages by state. A stretch of more than 64 messages counts an evenly spread sample.
+    /// The number of messages by state. In a range of more than 64 messages, only an evenly spaced sample is counted.
     pub states: StateCounts,
 }
 
@@ -215,7 +215,7 @@ pub struct StateCounts {
     pub unacked: u32,
     /// Waiting for a delay to pass.
     pub delayed: u32,
-    /// Dead and not yet moved to a dead-letter queue.
+    /// Waiting to be moved to a dead-letter queue.
     pub dead: u32,
     /// Finished, and not to be delivered again.
     pub settled: u32,
@@ -229,12 +229,13 @@ pub struct MessageView {
     pub record: Option<RecordView>,
 }
 
-/// A key whose messages help to fill what an ordered queue looks ahead, so that later messages of other keys wait.
+/// A key with many messages in the full look-ahead window of an ordered queue. Later messages with other keys must
+/// wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HotKey {
     /// The first 160 bytes of the key.
     pub key: String,
-    /// How many of the messages in the look-ahead have this key.
+    /// The number of messages with this key in the look-ahead window.
     pub messages: u64,
 }
 
@@ -254,7 +255,7 @@ pub enum ChartTarget {
     Topic(TopicId),
 }
 
-/// How far a history reaches back.
+/// The period that a history covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Span {
@@ -265,14 +266,14 @@ pub enum Span {
     Day,
 }
 
-/// The means over one step of a history.
+/// A data point of a history, with the averages over one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Point {
     /// Records written per second.
     pub written: f32,
     /// Records consumed per second.
     pub consumed: f32,
-    /// Records that wait for a consumer or its acknowledgement.
+    /// Records that are waiting for delivery or acknowledgement.
     pub waiting: f32,
 }
 

@@ -78,11 +78,11 @@ pub struct TransactionReport {
     pub producer_epoch: i16,
     /// A transaction that is open for this long is aborted.
     pub timeout_ms: i32,
-    /// When the transaction began, in ms since 1970. Null unless it is open or ending.
+    /// When the transaction started, in ms since 1970. Null unless it is open, committing or aborting.
     pub started_ms: Option<i64>,
-    /// How long ago the transaction began. Null unless it is open or ending.
+    /// The time since the transaction started. Null unless it is open, committing or aborting.
     pub age_ms: Option<i64>,
-    /// The partitions in the transaction. Those of a topic that is deleted, or that you may not see, are left out.
+    /// The partitions in the transaction. Deleted topics and topics that the caller may not see are omitted.
     pub partitions: Vec<TransactionPartition>,
     /// The consumer groups whose offsets the transaction commits.
     pub groups: Vec<String>,

@@ -68,13 +68,13 @@ pub struct EntryQuery<'a> {
     pub filter: Option<&'a str>,
 }
 
-/// An entry of a Redis stream, a message of a JetStream stream, or a revision of a bucket's key. Each text is cut at
-/// 160 bytes.
+/// An entry of a Redis stream, a message of a JetStream stream, or a revision of a bucket's key. Each string is
+/// truncated to 160 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EntryReport {
     /// The offset of the record.
     pub offset: i64,
-    /// Redis' id, JetStream's sequence, or the bucket's revision.
+    /// The Redis entry id, the JetStream sequence, or the revision in the bucket.
     pub id: String,
     /// When the entry was written, in ms since 1970.
     pub time_ms: i64,
@@ -84,7 +84,7 @@ pub struct EntryReport {
     pub operation: Option<String>,
     /// The first 16 fields of a Redis entry, or headers of a message.
     pub fields: Vec<RecordField>,
-    /// The number of further fields.
+    /// The number of fields that are omitted from `fields`.
     pub more_fields: usize,
     /// The payload or the key's value; null in a Redis stream and for a deletion.
     pub value: Option<String>,
@@ -95,9 +95,9 @@ pub struct EntryReport {
 /// A page of entries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct EntryPage {
-    /// The entries. There may be fewer than were asked for, even none, though more follow.
+    /// The entries. A page can be shorter than requested, or empty, even if more pages follow.
     pub entries: Vec<EntryReport>,
-    /// The `from` of the next page; null after the last.
+    /// The value of the parameter `from` for the next page; null on the last page.
     pub next: Option<i64>,
 }
 

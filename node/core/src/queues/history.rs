@@ -32,12 +32,13 @@ const SPACE_RETURNS: Duration = Duration::from_secs(3);
 /// Queues that are trimmed at the same time.
 const TRIMS_AT_ONCE: usize = 8;
 
-/// What a trim did to a queue.
+/// The result of trimming a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Trimmed {
     /// The bytes of settled messages before the trim, on each replica.
     pub history_bytes_before: u64,
-    /// The bytes of settled messages that lie behind an unsettled one. Compaction frees them if they are half the log.
+    /// The bytes of settled messages that remain because an unsettled message precedes them. Compaction frees them when
+    /// they make up half of the log.
     pub history_bytes_after: u64,
 }
 

@@ -13,7 +13,7 @@ use crate::cursors::require_cursor;
 use crate::log::LogState;
 use crate::peer::queues::{Request, Response, SeekTo};
 
-/// What a change did to a queue.
+/// The result of a change to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueueChange {
     /// The queue's counts before the change.

@@ -42,11 +42,11 @@ pub struct MessageReport {
     pub properties: BTreeMap<String, Json>,
     /// The size of the body in bytes.
     pub body_bytes: usize,
-    /// The body, if requested: as text if it is UTF-8 and not megabytes of control characters, otherwise in base64.
+    /// The body, if requested. It is encoded in base64 if it is not UTF-8 or contains megabytes of control characters.
     pub body: Option<String>,
     /// `string` or `base64`.
     pub body_encoding: Option<String>,
-    /// The message as the clients of a Redis stream, a JetStream stream or a bucket see it. Absent elsewhere.
+    /// The message as Redis or NATS clients see it. Present only for a Redis stream, a JetStream stream or a bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<EntryReport>,
 }

@@ -61,7 +61,7 @@ pub struct NamedCursorDetail {
 pub struct CursorConsumer {
     /// The name that the consumer has given itself.
     pub name: String,
-    /// The messages that the consumer has, and has not acknowledged.
+    /// The number of messages that are delivered to the consumer and not yet acknowledged.
     pub pending: u64,
     /// When the consumer last asked for messages, in ms since 1970.
     pub seen_ms: i64,
@@ -69,23 +69,23 @@ pub struct CursorConsumer {
     pub active_ms: Option<i64>,
 }
 
-/// Where a named cursor begins or goes on.
+/// The position of a named cursor after it was created or moved.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct CursorMove {
     /// The offset of the next message.
     pub offset: i64,
-    /// The unread messages before the move; 0 for a new cursor.
+    /// The number of unread messages before the move; 0 for a new cursor.
     pub unread_before: u64,
-    /// The unread messages after the move. A dry run ignores the cursor's filter.
+    /// The number of unread messages after the move. A dry run ignores the cursor's filter.
     pub unread_after: u64,
 }
 
-/// What a redrive of a named cursor has done.
+/// The result of a redrive of a named cursor.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct CursorRedriven {
-    /// The dead messages that are unread again.
+    /// The number of dead messages that were marked as unread.
     pub revived: u64,
-    /// The messages that stay dead, by the reason in words.
+    /// The number of messages that could not be redriven, by reason.
     pub stayed: BTreeMap<String, u64>,
 }
 

@@ -38,12 +38,12 @@ const ESCAPED_BYTES: usize = 6;
 /// The times of the cursors' oldest messages, by log and offset, in ms since 1970.
 pub(in crate::cursors) type Times = BTreeMap<(GroupId, i64), i64>;
 
-/// A named cursor of a log.
+/// A named cursor, such as a Redis consumer group or a JetStream consumer.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct NamedCursorReport {
-    /// The name of the log's stream or queue, or else of its topic.
+    /// The name of the stream or queue. For a plain topic, the name of the topic.
     pub stream: String,
-    /// The virtual host of the stream or queue; `/` for another topic.
+    /// The virtual host of the stream or queue; `/` for a plain topic.
     pub vhost: String,
     /// The name of the topic.
     pub topic: String,
@@ -51,17 +51,17 @@ pub struct NamedCursorReport {
     pub partition: i32,
     /// The name of the cursor.
     pub name: String,
-    /// The rules that are set.
+    /// The cursor's settings (rules) that have a value.
     pub rules: BTreeMap<String, String>,
-    /// Null if the partition's leader does not answer, or has no majority.
+    /// The cursor's statistics; null if the partition's leader does not respond or has no quorum.
     pub figures: Option<CursorFigures>,
-    /// Whether unacknowledged messages are handed out again by themselves, as those of a JetStream consumer are.
+    /// Whether unacknowledged messages are redelivered automatically, as for a JetStream consumer.
     #[serde(default)]
     pub leases: bool,
-    /// Whether the cursor goes with its client, as a watcher of a bucket does.
+    /// Whether the cursor is deleted when its client leaves, as for a watcher of a bucket.
     #[serde(default)]
     pub ephemeral: bool,
-    /// Whether the cursor is one partition of a Kafka share group of its name.
+    /// Whether the cursor tracks one partition for the Kafka share group of the same name.
     #[serde(default)]
     pub share: bool,
     #[serde(skip)]

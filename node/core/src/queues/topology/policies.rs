@@ -25,7 +25,7 @@ pub struct PolicyDeclaration {
     pub vhost: String,
     /// The name of the policy.
     pub name: String,
-    /// The regular expression that a queue's name has to match somewhere.
+    /// A regular expression for queue names. It can match anywhere in the name.
     pub pattern: String,
     /// What the policy applies to: `all` (the default), `exchanges`, `queues`, `classic_queues`, `quorum_queues` or
     /// `streams`.
@@ -34,11 +34,11 @@ pub struct PolicyDeclaration {
     /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     #[serde(default)]
     pub priority: i32,
-    /// The settings: queue arguments without their `x-`, such as `message-ttl`.
+    /// The settings, which are queue arguments without the prefix `x-`, such as `message-ttl`.
     pub definition: Values,
 }
 
-/// A policy, and how many queues have it.
+/// A policy and the queues that it applies to.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct PolicyReport {
     /// The policy as it was declared.
@@ -46,14 +46,15 @@ pub struct PolicyReport {
     pub policy: PolicyDeclaration,
     /// The number of queues that the policy applies to.
     pub queues: usize,
-    /// Queues without a declared type that the policy gains (`classic_queues`) or loses (`quorum_queues`) when it is
-    /// set again. Above 0 only for a policy that was set below level 3 of `storage.version`.
+    /// The number of queues without a declared type that the policy would start (`classic_queues`) or stop
+    /// (`quorum_queues`) applying to if it were set again. Always 0 unless the policy was set while `storage.version`
+    /// was below 3.
     #[serde(default)]
     pub queues_changed_if_set_again: usize,
     /// The names of the queues and streams that the policy applies to, by their kind, such as `redis_stream`.
     #[serde(default)]
     pub reaches: BTreeMap<String, Vec<String>>,
-    /// The Redis streams for which the policy wins, and which get no limit since it applies only to `queues`.
+    /// The Redis streams for which this policy takes precedence but sets no limit, because it applies only to `queues`.
     #[serde(default)]
     pub spared_redis_streams: Vec<String>,
 }

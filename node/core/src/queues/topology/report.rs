@@ -37,21 +37,21 @@ pub struct QueueReport {
     pub topic: String,
     /// The Raft group of the topic's one partition.
     pub group: u32,
-    /// The node that leads it, if one does.
+    /// The id of the queue's leader node, if there is a leader.
     pub leader: Option<u32>,
-    /// The flag as declared. It does not affect how the queue is stored.
+    /// Whether the queue was declared as durable. This does not affect how the queue is stored.
     pub durable: bool,
     /// The queue belongs to one connection and is deleted with it.
     pub exclusive: bool,
     /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
-    /// The arguments that it was declared with.
+    /// The arguments that the queue was declared with.
     pub arguments: Values,
-    /// The name of its policy, if it has one.
+    /// The name of the policy that applies to the queue, if any.
     pub policy: Option<String>,
     /// The settings of the queue's policy.
     pub policy_definition: Values,
-    /// The queue's statistics; null if its leader does not answer.
+    /// The queue's statistics; null if its leader does not respond.
     #[serde(rename = "standing")]
     pub stats: Option<QueueStats>,
     /// Whether it is a queue or a stream.
@@ -64,21 +64,21 @@ pub struct QueueReport {
     pub details: QueueDetails,
 }
 
-/// What the report of one queue has beyond its row in the list.
+/// Additional fields that are reported when a single queue is requested.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 pub struct QueueDetails {
-    /// About how many bytes of settled messages each replica keeps. Null if the leader does not answer, and in the list
-    /// of all queues.
+    /// The approximate size in bytes of the settled messages that each replica keeps. Null if the leader does not
+    /// respond, and in the list of all queues.
     #[serde(default)]
     pub history_bytes: Option<u64>,
-    /// The config of a JetStream stream or a bucket, as NATS' clients see it. Absent elsewhere, and in a list.
+    /// The config of a JetStream stream or a bucket, as NATS clients see it. Absent for other kinds, and in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<BTreeMap<String, serde_json::Value>>)]
     pub config: Option<BTreeMap<String, serde_json::Value>>,
-    /// The key that holds up a queue with `x-ordered-by`. Absent if its leader names none, and in a list.
+    /// The key that blocks a queue with `x-ordered-by`. Absent if the leader reports no such key, and in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hot_key: Option<HotKey>,
-    /// The ms until a Redis stream expires. Absent if its leader names no TTL, and in a list.
+    /// The time until a Redis stream expires, in ms. Absent if the leader reports no TTL, and in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<i64>,
 }
@@ -93,11 +93,11 @@ pub struct ExchangeReport {
     /// The type: `direct`, `topic`, `fanout`, `headers`, `x-consistent-hash`, `x-modulus-hash` or `x-delayed-message`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The flag as declared. It does not affect how the exchange is stored.
+    /// Whether the exchange was declared as durable. This does not affect how the exchange is stored.
     pub durable: bool,
     /// The exchange is deleted with its last binding.
     pub auto_delete: bool,
-    /// Clients cannot publish to it.
+    /// If true, clients cannot publish directly to the exchange.
     pub internal: bool,
     /// The arguments that are set.
     pub arguments: Values,
@@ -105,7 +105,7 @@ pub struct ExchangeReport {
     pub bindings: usize,
 }
 
-/// What a binding leads to.
+/// The type of a binding's destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DestinationKind {
@@ -147,7 +147,7 @@ pub struct QueueDeclaration {
     pub vhost: String,
     /// The name of the queue.
     pub name: String,
-    /// Must match what clients declare. The default is true.
+    /// Whether the queue is durable. The value must match what clients declare. The default is true.
     #[serde(default = "default_durable")]
     pub durable: bool,
     /// The queue is deleted when its last consumer leaves.
@@ -170,13 +170,13 @@ pub struct ExchangeDeclaration {
     /// The type: `direct`, `topic`, `fanout`, `headers`, `x-consistent-hash`, `x-modulus-hash` or `x-delayed-message`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Must match what clients declare. The default is true.
+    /// Whether the exchange is durable. The value must match what clients declare. The default is true.
     #[serde(default = "default_durable")]
     pub durable: bool,
     /// The exchange is deleted with its last binding.
     #[serde(default)]
     pub auto_delete: bool,
-    /// Clients cannot publish to it.
+    /// If true, clients cannot publish directly to the exchange.
     #[serde(default)]
     pub internal: bool,
     /// Exchange arguments, such as `alternate-exchange`.

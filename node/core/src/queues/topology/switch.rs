@@ -15,11 +15,11 @@ pub const STREAM_IN_NAME_ONLY: &str = "the type stream makes an ordinary queue w
     compete and x-stream-offset and x-max-age have no effect; queues declared after `flotilla cluster streams on` are \
     streams";
 
-/// The cluster's switch for streams.
+/// The cluster setting that enables RabbitMQ streams.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Streams {
-    /// Whether a new queue of the type `stream` is a stream. Existing queues and streams stay what they are.
+    /// Whether declaring a queue of the type `stream` creates a stream. Existing queues and streams do not change.
     pub enabled: bool,
 }
 
@@ -32,7 +32,7 @@ pub enum QueueKind {
     Queue,
     /// Each consumer reads from an offset of its own. The ready messages are those that the stream retains.
     Stream,
-    /// An ordinary queue of the type `stream`, which was declared while streams were off.
+    /// An ordinary queue that was declared with the type `stream` while streams were disabled.
     StreamInNameOnly,
 }
 

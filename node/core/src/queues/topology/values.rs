@@ -13,17 +13,17 @@ use crate::queues::headers::argument;
 /// Arguments by name.
 pub type Values = BTreeMap<String, Scalar>;
 
-/// The value of an argument; what AMQP has beyond these is shown as text.
+/// The value of an argument. Other AMQP types are shown as strings.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Scalar {
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Any other number.
+    /// A floating-point number.
     Float(f64),
-    /// A text.
+    /// A string.
     Text(String),
     /// No value.
     Void,
