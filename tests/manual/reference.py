@@ -71,7 +71,7 @@ def command_section(command: str, help: str) -> str:
     text += textwrap.fill(f"{about}.", COLUMNS_MAX) + "\n\n"
     text += textwrap.fill(f"`{usage}`", COLUMNS_MAX, break_on_hyphens=False) + "\n"
     if rows:
-        text += "\n" + table(["argument", "meaning"], rows)
+        text += "\n" + table(["Argument", "Description"], rows)
     for title, lines in re.findall(r"^(\w+):\n((?: .*\n)+)", help, re.M):
         if title not in ("Arguments", "Options"):
             text += f"\n```{'sh' if title == 'Examples' else 'text'}\n{re.sub(r'(?m)^  ', '', lines)}```\n"
@@ -80,7 +80,7 @@ def command_section(command: str, help: str) -> str:
 
 def commands(all_helps: dict[str, str]) -> str:
     nouns = [(name, about) for name, about in entries(all_helps["flotilla"], "Commands") if name != "help"]
-    index = table(["command", "for"], [(f"[`{name}`](#{anchor(f'flotilla {name}')})", about) for name, about in nouns])
+    index = table(["Command", "Use"], [(f"[`{name}`](#{anchor(f'flotilla {name}')})", about) for name, about in nouns])
     return index + "".join(command_section(*entry) for entry in all_helps.items() if entry[0] != "flotilla")
 
 
@@ -88,7 +88,7 @@ def settings() -> str:
     printed = run(BINARY, "server", "--print-config", env={})
     rows = re.findall(r"^# (.*)\n(\S+) = (.*?) +# default$", printed, re.M)
     assert 2 * len(rows) == len(printed.splitlines()), printed
-    return table(["setting", "default", "meaning"], [(f"`{key}`", f"`{value}`", text) for text, key, value in rows])
+    return table(["Setting", "Default", "Description"], [(f"`{key}`", f"`{value}`", text) for text, key, value in rows])
 
 
 def metrics() -> str:
@@ -121,7 +121,7 @@ def metrics() -> str:
         (f"`{name}{'_total' if kind == 'counter' else ''}`", kind, code(labels), meaning.rstrip("."))
         for name, (kind, labels, meaning) in sorted(found.items())
     ]
-    return table(["metric", "type", "labels", "meaning"], rows)
+    return table(["Metric", "Type", "Labels", "Description"], rows)
 
 
 def alerts() -> str:
@@ -132,7 +132,7 @@ def alerts() -> str:
         summary = re.sub(r"\{\{ \$(?:labels\.)?(\w+) \}\}", lambda name: name[1].upper().replace("VALUE", "N"), summary)
         link = f"[{rule['alert']}]({rule['annotations']['runbook'].removeprefix('docs/')})"
         rows.append((link, rule["labels"]["severity"], rule["for"], summary))
-    return table(["alert", "severity", "after", "says"], rows)
+    return table(["Alert", "Severity", "Fires after", "Summary"], rows)
 
 
 def stale(name: str, generated: str) -> Iterator[str]:
