@@ -27,11 +27,11 @@ pub const GROUP_KEYS: &[Key] = &[
             "Session timeout of group members that use the consumer protocol, in milliseconds.")
     },
     key(DEAD_LETTER_VALUES, Boolean, "false", Any, Honoured,
-        "Whether a share group copies a record's key and value to the dead-letter topic."),
+        "Whether a share group copies a record's key, value and headers to the dead-letter topic."),
     key(DEAD_LETTER_TOPIC, String, "", Any, Honoured, "The dead-letter topic of a share group."),
     key(ORDERED_BY, String, "", Any, Honoured,
-        "What a share group orders records by: key, routing-key or header:NAME. Records with the same value are \
-         delivered one at a time and in order."),
+        "What a share group orders records by: key, routing-key or header:NAME. Records with the same ordering key \
+         are delivered one at a time and in order."),
     key(PINS, Boolean, "false", Any, Honoured,
         "Whether retention keeps the records that a share group has not finished processing."),
     key("share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), Kept(ASSIGNS_AT_ONCE),

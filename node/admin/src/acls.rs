@@ -25,8 +25,8 @@ pub struct AclEntry {
     /// `alter-configs` or `all`.
     #[schema(value_type = String)]
     pub operation: Operation,
-    /// The resource type: `topic`, `group`, `cluster`, or `vhost` for the streams of a virtual host. The other Kafka
-    /// resource types are also stored.
+    /// The resource type: `topic`, `group`, `transactional-id`, `cluster`, or `vhost` for the streams of a virtual
+    /// host. The other Kafka resource types are also stored.
     #[schema(value_type = String)]
     pub kind: Kind,
     /// The name of the resource, or `*` for all resources of the type. The cluster's name is `kafka-cluster`.

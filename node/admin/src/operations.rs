@@ -188,7 +188,8 @@ pub async fn steer(
 
 /// Plans a rebalance without starting it
 #[utoipa::path(post, path = "/v1/rebalance/plan", tag = "operations", request_body = Levelling,
-    responses((status = 200, description = "The moves, the partitions that cannot move, and each node's load",
+    responses((status = 200,
+        description = "The moves, the partitions that cannot move and why, and each node's load before and after",
         body = PlanView),
         (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
 pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {

@@ -36,7 +36,7 @@ pub enum Verb {
         /// Interval between recovery points, at least 10s [default: the previous value, or 1m]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         every: Option<Duration>,
-        /// How long to keep recovery points [default: the previous value, or 7d]
+        /// How long to keep recovery points. Older ones are deleted [default: the previous value, or 7d]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         keep: Option<Duration>,
     },
@@ -66,6 +66,7 @@ pub enum Verb {
         #[command(flatten)]
         place: Place,
         /// Directory to write the backup to. It must be new or empty
+        #[arg(value_name = "DIRECTORY")]
         folder: PathBuf,
         #[command(flatten)]
         choice: point::Choice,

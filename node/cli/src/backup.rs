@@ -25,6 +25,7 @@ const PARTIAL_HINT: &str = "--partial backs up all that can be had, and names wh
 #[derive(Debug, Args)]
 pub struct Options {
     /// Directory to write the backup to. It must be new or empty
+    #[arg(value_name = "DIRECTORY")]
     folder: PathBuf,
     /// Skip unavailable data and list it. Exit with code 3 if the backup is incomplete
     #[arg(long)]

@@ -149,7 +149,10 @@ enum Command {
     },
     /// Write a man page for each command to an existing directory
     #[command(hide = true)]
-    Manual { folder: PathBuf },
+    Manual {
+        #[arg(value_name = "DIRECTORY")]
+        folder: PathBuf,
+    },
 }
 
 /// How to reach a node's HTTP listener.

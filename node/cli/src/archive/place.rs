@@ -25,6 +25,7 @@ const FLAGS: [(&str, &str); 6] = [
 pub struct Place {
     // Text, since clap repeats a value that it refuses.
     /// Archive location: a directory, or s3://bucket/prefix
+    #[arg(value_name = "LOCATION")]
     place: String,
     /// Read the key and S3 options from the archive.* settings in this node configuration file
     #[arg(long, short = 'c', value_name = "FILE")]

@@ -39,7 +39,7 @@ pub struct Site {
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub pid: Vec<u32>,
     /// Measure the disk that contains this directory before and after the run. With --dev, the data directory is used
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIRECTORY")]
     pub disk: Option<PathBuf>,
 }
 

@@ -48,7 +48,7 @@ pub struct Command {
 /// The options of every command that reaches a cluster. A context keeps them too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-#[command(next_help_heading = "Login")]
+#[command(next_help_heading = "TLS and authentication")]
 pub struct Login {
     /// Authenticate as this user. The password is read from FLOTILLA_PASSWORD or --password-file
     #[arg(long, env = "FLOTILLA_USER", global = true, hide_short_help = true)]

@@ -67,7 +67,7 @@ impl Collector for OpenTransactions {
         };
         gauge("open_transactions", "Open transactions, counted once per partition", |row| row.open as f64)?;
         gauge("oldest_transaction_seconds", "Age of the oldest open transaction in seconds", |row| row.oldest_seconds)?;
-        gauge("unstable_records", "Records after the last stable offset", |row| row.records as f64)?;
+        gauge("unstable_records", "Records at or after the last stable offset", |row| row.records as f64)?;
 
         let mut family = encoder.encode_descriptor(
             "long_transaction_seconds",
