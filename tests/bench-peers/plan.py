@@ -228,7 +228,7 @@ TABLES = {
         systems=[Flotilla("nats"), Nats()],
         warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=NATS_BENCH_LOADS,
-        extent=lambda seconds: f"at least {seconds} s of nats {programs.NATS_TOOL_VERSION}"),
+        extent=lambda seconds: f"at least {seconds} s with NATS CLI {programs.NATS_TOOL_VERSION}"),
     "fairness": Table(
         systems=[Flotilla("amqp", doors=("kafka", "redis", "nats")), KAFKA, Rabbit()],
         warm_up=[fairness.quiet],
