@@ -212,8 +212,11 @@ impl Probe {
         self.look(at, views, disks, history);
         self.look_healed(at, views, history, true);
         let Some(settled) = self.surveys.front().filter(|survey| survey.at + SURVEY <= at) else { return };
-        let placed = settled.placed.iter().flat_map(|(group, nodes)| nodes.iter().map(|node| (*node, *group)));
-        let replicas: Vec<_> = placed
+        // An unused queue may have expired since that survey.
+        let existing = placed(views);
+        let kept = settled.placed.iter().filter(|(group, _)| existing.contains_key(group));
+        let replicas: Vec<_> = kept
+            .flat_map(|(group, nodes)| nodes.iter().map(|node| (*node, *group)))
             .filter(|(node, _)| !self.damaged.contains(node))
             .filter_map(|(node, group)| Some((node, group, *settled.committed.get(&group)?)))
             .collect();
