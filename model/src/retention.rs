@@ -250,6 +250,18 @@ mod tests {
     }
 
     #[test]
+    fn moved_records_stay_until_the_newer_records_reach_the_size_limit() {
+        let mut log = Log::of(&[100; 5]);
+        let record_bytes = log.marks[0].position.cast_signed();
+        let moved = MovedBatch { bytes: thinned_batch(&sample_facts(1, 100), 2, 1, 0), horizon_ms: NO_HORIZON };
+        log.apply(Relocation { after: 0, from: 0, to: 3, batches: vec![moved] }.payload(0));
+
+        let start = |bytes| Rules::new(-1, bytes, i64::MAX, i64::MAX).expired(0, &log.machine, log.marks.iter());
+        assert_eq!(start(2 * record_bytes + 1), None);
+        assert_eq!(start(2 * record_bytes), Some(3));
+    }
+
+    #[test]
     fn hints_stay_within_an_eighth_of_the_limits() {
         let segment = |ms, bytes, segment_ms, segment_bytes| Rules::new(ms, bytes, segment_ms, segment_bytes).segment;
         assert_eq!(segment(-1, -1, 604_800_000, 1 << 30), Segment { bytes: 16 << 20, ms: 604_800_000 });

@@ -99,9 +99,14 @@ impl PartitionMachine {
     /// The positions to which retention may move the log start: the ends of moved ranges, then the later `marks`. A
     /// moved range takes the leader's time from the next mark, since its records are at least that old.
     pub fn retention_marks<'a>(&self, marks: impl Iterator<Item = &'a Mark>) -> Vec<Mark> {
-        let mut kept = self.moved.bytes() + self.in_place_bytes(None);
+        // `in_place_bytes` can include originals of moved records, so retention by size would delete too much.
+        let marks: Vec<&Mark> = marks.collect();
+        let after_moved = marks.iter().find(|mark| mark.next_offset >= self.moved.clean.end);
+        let in_place = after_moved.map_or(0, |mark| self.state.log_bytes.saturating_sub(mark.position));
+
+        let mut kept = self.moved.bytes() + in_place;
         let mut max_timestamp = NO_TIMESTAMP;
-        let (mut marks, mut all) = (marks.peekable(), Vec::new());
+        let (mut marks, mut all) = (marks.into_iter().peekable(), Vec::new());
         for row in self.moved.rows() {
             while marks.next_if(|mark| mark.next_offset < row.to).is_some() {}
             let leader_ts = marks.peek().map_or(0, |mark| mark.leader_ts);
