@@ -248,7 +248,7 @@ impl Access {
             if security.changes > recorded.changes && security.switches != recorded.switches {
                 recorded = Recorded { changes: security.changes, switches: security.switches };
                 if let Err(error) = storage::switches::write(disk.as_ref(), recorded) {
-                    tracing::error!(%error, "the data folder does not say what the cluster requires of its clients");
+                    tracing::error!(%error, "cannot save the cluster's security settings in the data directory");
                 }
             }
             if security.switches.authorization == Authorization::Open {
@@ -274,7 +274,9 @@ impl Access {
         }
         // A node that still looks for its cluster gets the CA from there.
         (switches.tls_required && self.tls_server().is_none() && *self.membership.borrow() == Membership::Member)
-            .then_some("the cluster requires TLS, and this node has no certificate: run `flotilla tls init` on it")
+            .then_some(
+                "the cluster requires TLS, but this node has no certificate: run `flotilla tls init` on this node",
+            )
     }
 
     pub(crate) fn report_here(&self) -> NodeSecurity {

@@ -104,7 +104,7 @@ impl ClientListener {
             stream.reset_until();
             if let Some(refused) = refusals.count("too fast") {
                 let listener = self.label.listener;
-                tracing::warn!(refused, %address, listener, "an address connects faster than its quota allows");
+                tracing::warn!(refused, %address, listener, "a client address exceeded its connection rate quota");
             }
         }
         delay
@@ -150,7 +150,7 @@ impl ClientListener {
                 refused,
                 connections_max,
                 listener = self.label.listener,
-                "too many clients: new ones are refused"
+                "too many clients: rejecting new connections; check limits.connections_max and the open file limit"
             );
         }
     }

@@ -50,15 +50,15 @@ pub enum Error {
     #[error("cannot listen for {what} on {address}: {error}")]
     Bind { what: &'static str, address: SocketAddr, error: std::io::Error },
     /// Founding or joining failed for good.
-    #[error("cannot take part in a cluster: {0}")]
+    #[error("cannot bootstrap or join a cluster: {0}")]
     Bootstrap(String),
     /// The disk failed while running: nothing was acknowledged that is not on a majority.
-    #[error("the node stopped because its store failed: {0}")]
+    #[error("the node stopped because its storage failed: {0}")]
     StoreFailed(String),
     /// A background task has panicked or ended, or found that the node cannot go on. The text names it.
     #[error("{0}")]
     Internal(String),
-    #[error("tls.certificate, tls.key or tls.client_ca: {0}")]
+    #[error("cannot load tls.certificate, tls.key or tls.client_ca: {0}")]
     Certificate(crate::seams::tls::Error),
 }
 
@@ -85,7 +85,7 @@ impl Addresses {
         let redis = extras.redis.bind.map(tracing::field::display);
         let nats = extras.nats.bind.map(tracing::field::display);
         let version = env!("CARGO_PKG_VERSION");
-        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, nats, %admin, %peer, "flotilla starts");
+        tracing::info!(version, node = config.node_id, data = ?config.data, %kafka, amqp, redis, nats, %admin, %peer, "starting flotilla");
     }
 
     fn ports(&self) -> Ports {
@@ -253,7 +253,11 @@ impl Node {
                 && let Err(error) = memory::write(self.rooms.peers.directory(), engine)
                     .and_then(|()| storage::identity::note_clean_shutdown(engine, led))
             {
-                tracing::warn!(%error, "the data folder does not say that the node stopped in order: its partitions will elect leaders");
+                tracing::warn!(
+                    %error,
+                    "cannot record the clean shutdown in the data directory: this node's partitions will need \
+                     leader elections"
+                );
             }
             tracing::info!(in_order, "the node has stopped");
         })

@@ -271,7 +271,10 @@ impl AsyncRead for Stream {
             return Poll::Ready(Ok(()));
         }
         if self.read_limit == Some(0) {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the other side sends too much")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the remote side sent more data than allowed",
+            )));
         }
 
         let before = buf.filled().len();
@@ -339,7 +342,9 @@ pub trait EngineFactory: Send + Sync + 'static {
     fn open_archive(&self, archive: &config::ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
         match &archive.to {
             Some(config::ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path.clone()))),
-            _ => Err(ObjectError::Failed("archive.to must be a folder: only `flotilla server` knows S3".to_owned())),
+            _ => Err(ObjectError::Failed(
+                "archive.to must be a directory: only `flotilla server` supports S3".to_owned(),
+            )),
         }
     }
 }
@@ -504,7 +509,7 @@ impl EngineFactory for Rocks {
         )?;
         // The store holds the keys of passwords and of the CA.
         if let Err(error) = std::fs::set_permissions(data.join(FOLDER), std::fs::Permissions::from_mode(0o700)) {
-            tracing::warn!(%error, "the store cannot be closed to the other users of this machine");
+            tracing::warn!(%error, "cannot restrict the storage directory to its owner (mode 0700)");
         }
         Ok(engine)
     }

@@ -34,7 +34,7 @@ impl Tasks {
     pub fn endless(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Task {
         let tasks = self.clone();
         Box::pin(self.catch(name, work.boxed()).map(move |ended| match ended {
-            Ok(()) => tasks.fail(format!("the background task '{name}' ended, although the node needs it")),
+            Ok(()) => tasks.fail(format!("the background task '{name}' ended unexpectedly")),
             Err(panicked) => tasks.fail(panicked.to_string()),
         }))
     }
@@ -51,7 +51,7 @@ impl Tasks {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> Task<Result<(), Panicked>> {
-        let log = |error: &Panicked| tracing::error!(%error, "a task failed and starts again");
+        let log = |error: &Panicked| tracing::error!(%error, "a background task failed; restarting the task");
         Box::pin(self.catch(name, work.boxed()).inspect_err(log))
     }
 
@@ -98,6 +98,6 @@ mod tests {
 
         tasks.endless("keeper", async {}).await;
         tasks.endless("later", async {}).await;
-        assert_eq!(tasks.failed().await, "the background task 'keeper' ended, although the node needs it");
+        assert_eq!(tasks.failed().await, "the background task 'keeper' ended unexpectedly");
     }
 }

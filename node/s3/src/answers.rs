@@ -16,7 +16,10 @@ pub fn is_plain(name: &str) -> bool {
 /// Leaves foreign names out of one page of a listing. A single one such as `a//b` would fail all of it.
 pub fn plain_page(page: &str) -> Result<String, Failure> {
     if element(page, "IsTruncated") == Some("true") && element(page, "NextContinuationToken").is_none() {
-        return Err(Failure::new("the store lists only a part of its objects", "use one that knows ListObjectsV2"));
+        return Err(Failure::new(
+            "the S3 server returned a truncated listing without a continuation token",
+            "use a server that supports ListObjectsV2",
+        ));
     }
 
     let parts = page.split_inclusive("</Contents>").map(|part| match part.split_once("<Contents>") {

@@ -47,11 +47,11 @@ impl BucketStore {
         // Both become part of a host's name.
         for (name, what) in [(bucket, "the bucket of archive.to"), (region, "archive.region")] {
             if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte)) {
-                return Err(ObjectError::Failed(format!("{what} may hold only letters, digits, `.`, `-` and `_`")));
+                return Err(ObjectError::Failed(format!("{what} may contain only letters, digits, `.`, `-` and `_`")));
             }
         }
         if !is_plain(prefix) {
-            let words = "the prefix of archive.to may hold only letters, digits, `/`, `.`, `-`, `_` and `=`";
+            let words = "the prefix of archive.to may contain only letters, digits, `/`, `.`, `-`, `_` and `=`";
             return Err(ObjectError::Failed(words.to_owned()));
         }
 
@@ -59,7 +59,9 @@ impl BucketStore {
         let is_host = bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
         let builder = match config.endpoint.as_deref().map(Url::parse) {
             Some(Ok(url)) if url.fragment().is_none() => login.with_endpoint(url.as_str()),
-            Some(_) => return Err(ObjectError::Failed("archive.endpoint is no URL like https://HOST:PORT".to_owned())),
+            Some(_) => {
+                return Err(ObjectError::Failed("archive.endpoint must be a URL such as https://HOST:PORT".to_owned()));
+            }
             None => login.with_virtual_hosted_style_request(is_host),
         };
         let builder = builder.with_bucket_name(bucket).with_region(region).with_retry(RETRY);
@@ -77,7 +79,7 @@ impl BucketStore {
         if let Err(error) = self.client.credentials().get_credential().await {
             let cause = Failure::of(&error).cause;
             let advice = "check that this machine or pod has a role, and can read its token file";
-            return Err(ObjectError::Failed(format!("archive.role gets no access key: {cause}; {advice}")));
+            return Err(ObjectError::Failed(format!("archive.role provided no credentials: {cause}; {advice}")));
         }
         Path::parse(format!("{}{name}", self.prefix)).map_err(|error| ObjectError::Failed(error.to_string()))
     }

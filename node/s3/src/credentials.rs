@@ -36,7 +36,7 @@ pub fn login(
         return parse(&text).map_err(refused);
     }
     if !config.role {
-        let words = "a bucket needs credentials: set archive.credentials_file, or archive.role for a cloud's role";
+        let words = "S3 requires credentials: set archive.credentials_file, or set archive.role to use a cloud role";
         return Err(ObjectError::Failed(words.to_owned()));
     }
 
@@ -67,17 +67,19 @@ fn parse(text: &str) -> Result<AmazonS3Builder, String> {
         }
     }
     if profiles.len() > 1 && !profiles.contains_key("default") {
-        return Err("it has several profiles; name one of them [default]".to_owned());
+        return Err("the file has several profiles; name one of them [default]".to_owned());
     }
 
     let profile = profiles.get("default").or(profiles.values().next());
     let value = |name: &str| match profile.and_then(|profile| profile.get(name)).copied().unwrap_or_default() {
         "" => Ok(None),
         value if value.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Some(value)),
-        _ => Err(format!("{name} holds a space or a character outside ASCII; copy it again")),
+        _ => Err(format!("{name} contains a space or a non-ASCII character; copy the value again")),
     };
     let (Some(id), Some(secret)) = (value("aws_access_key_id")?, value("aws_secret_access_key")?) else {
-        return Err("it needs the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`".to_owned());
+        return Err(
+            "the file must contain the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`".to_owned()
+        );
     };
     let builder = AmazonS3Builder::new().with_access_key_id(id).with_secret_access_key(secret);
     Ok(match value("aws_session_token")? {
@@ -113,10 +115,13 @@ mod tests {
     #[test]
     fn a_file_without_a_whole_key_is_refused_and_not_quoted() {
         for (text, words) in [
-            ("", "needs the lines"),
-            ("id:swordfish", "needs the lines"),
-            ("aws_access_key_id =\naws_secret_access_key = swordfish", "needs the lines"),
-            ("aws_access_key_id = id\naws_secret_access_key = swordfish # new", "aws_secret_access_key holds a space"),
+            ("", "must contain the lines"),
+            ("id:swordfish", "must contain the lines"),
+            ("aws_access_key_id =\naws_secret_access_key = swordfish", "must contain the lines"),
+            (
+                "aws_access_key_id = id\naws_secret_access_key = swordfish # new",
+                "aws_secret_access_key contains a space",
+            ),
             ("[a]\naws_access_key_id = id\n[b]\naws_secret_access_key = swordfish", "several profiles"),
         ] {
             let refusal = parse(text).unwrap_err();

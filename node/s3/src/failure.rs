@@ -5,9 +5,9 @@ use std::error::Error;
 
 use object_store::RetryError;
 
-pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the store runs";
-const CHECK_LOGIN: &str =
-    "check the access key of archive.credentials_file or the role, and that it may list, read, write and delete there";
+pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the S3 server is running";
+const CHECK_LOGIN: &str = "check the access key of archive.credentials_file or the role, and that it has \
+    permission to list, read, write and delete objects in the archive location";
 /// Longer than any code or region.
 const WORD_BYTES_MAX: usize = 48;
 
@@ -31,7 +31,7 @@ impl Failure {
         }
         match find::<RetryError>(error).and_then(|refusal| Some((refusal.status()?, refusal.body()?))) {
             Some((status, body)) => Self::refusal(status.as_u16(), body),
-            None => Self::new("there is no answer that can be understood", CHECK_ENDPOINT),
+            None => Self::new("no valid response from the server", CHECK_ENDPOINT),
         }
     }
 
@@ -41,16 +41,16 @@ impl Failure {
         let is_skewed = code == Some("RequestTimeTooSkewed") || body.contains("Date is too old");
         let is_full = code.is_some_and(|code| code.contains("Quota")) || body.contains("quota is reached");
         let advice = match (status, code.unwrap_or_default()) {
-            _ if is_skewed => "set this machine's clock, or the store's".to_owned(),
-            _ if is_full || status == 507 => "make room in the store, or raise the bucket's quota".to_owned(),
+            _ if is_skewed => "synchronize the clocks of this machine and the S3 server".to_owned(),
+            _ if is_full || status == 507 => "free up space on the S3 server, or raise the bucket's quota".to_owned(),
             (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct archive.to".to_owned(),
             (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException")
             | (_, "InvalidRegion" | "InvalidRegionName") => region_advice(element(body, "Region")),
             (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => CHECK_LOGIN.to_owned(),
-            (408 | 429 | 500.., _) => "the store is busy or broken; see its log".to_owned(),
+            (408 | 429 | 500.., _) => "the S3 server is overloaded or failing; see its log".to_owned(),
             _ => CHECK_ENDPOINT.to_owned(),
         };
-        let cause = format!("the answer is {status} {}", code.unwrap_or("without a code of S3"));
+        let cause = format!("the server returned HTTP {status} {}", code.unwrap_or("without an S3 error code"));
         Self { cause, advice, code: code.map(str::to_owned) }
     }
 }

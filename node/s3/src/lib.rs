@@ -26,7 +26,7 @@ pub fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError>
         return Err(ObjectError::Failed(format!("{key}: {problem}")));
     }
     match &config.to {
-        None => Err(ObjectError::Failed("the archive has no place: set archive.to".to_owned())),
+        None => Err(ObjectError::Failed("no archive location is configured: set archive.to".to_owned())),
         Some(ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path))),
         Some(ArchivePlace::Bucket { bucket, prefix }) => {
             let login = credentials::login(config, |name| std::env::var(name).ok())?;

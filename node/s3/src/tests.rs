@@ -153,7 +153,7 @@ async fn only_the_stores_own_word_makes_an_object_missing_or_short() {
     assert_eq!(store.get("a", 9..10).await.unwrap(), "");
 
     let store = Mock::answering(&[answer("404 No", "<html>"), refusal(404, "NoSuchBucket", "")]).store();
-    assert!(failure(&store).await.contains("404 without a code of S3; check archive.endpoint"));
+    assert!(failure(&store).await.contains("404 without an S3 error code; check archive.endpoint"));
     assert!(store.delete("a").await.is_err());
 }
 
@@ -166,12 +166,15 @@ async fn a_refusal_names_its_code_and_what_to_mend() {
         (400, "AuthorizationHeaderMalformed", "", "set archive.region to north"),
         (403, "RequestTimeTooSkewed", "", "clock"),
         (400, "InvalidRequest", "Bad request: Date is too old", "clock"),
-        (403, "AccessDenied", "Forbidden: Bucket size quota is reached", "make room"),
-        (507, "XMinioStorageFull", "", "make room"),
-        (503, "SlowDown", "", "busy"),
+        (403, "AccessDenied", "Forbidden: Bucket size quota is reached", "free up space"),
+        (507, "XMinioStorageFull", "", "free up space"),
+        (503, "SlowDown", "", "overloaded"),
     ] {
         let words = failure(&Mock::answering(&vec![refusal(status, code, message); 5]).store()).await;
-        assert!(words.starts_with(&format!("cannot read s3://ships/prod/a: the answer is {status} {code}")), "{words}");
+        assert!(
+            words.starts_with(&format!("cannot read s3://ships/prod/a: the server returned HTTP {status} {code}")),
+            "{words}"
+        );
         assert!(words.contains(advice), "{words}");
     }
 }
@@ -183,8 +186,8 @@ async fn a_busy_or_silent_store_is_asked_again_but_not_for_ever() {
     mock.store().put("a", vec![0; 100_000].into()).await.unwrap();
     assert_eq!(mock.requests.lock().len(), 4);
 
-    assert!(failure(&Mock::answering(&vec![SILENCE.to_owned(); 9]).store()).await.contains("does not answer"));
-    assert!(failure(&Mock::default().store()).await.contains("broke"));
+    assert!(failure(&Mock::answering(&vec![SILENCE.to_owned(); 9]).store()).await.contains("did not respond"));
+    assert!(failure(&Mock::default().store()).await.contains(&format!("the connection to {STORE} failed")));
 }
 
 #[tokio::test]
@@ -204,7 +207,7 @@ async fn foreign_names_stop_no_listing_and_a_cut_listing_is_refused() {
 
     let listed = store.list("").await.unwrap();
     assert!(matches!(&listed[..], [only] if only.name == "b"), "{listed:?}");
-    assert!(store.list("").await.unwrap_err().to_string().contains("only a part"));
+    assert!(store.list("").await.unwrap_err().to_string().contains("truncated listing"));
 }
 
 #[tokio::test]

@@ -73,14 +73,16 @@ impl Transport {
         let refused = |error: io::Error| {
             let cause = format!("cannot connect to {address}: {error}");
             match error.kind() {
-                io::ErrorKind::InvalidData => fatal(cause, "check archive.ca, and that archive.endpoint speaks HTTPS"),
+                io::ErrorKind::InvalidData => {
+                    fatal(cause, "check archive.ca, and that archive.endpoint supports HTTPS")
+                }
                 _ => transient(HttpErrorKind::Connect, cause),
             }
         };
         let mut stream = self.net.connect(address).await.map_err(refused)?;
         stream.notice_death();
         if let Some(client) = client {
-            stream = client.connect_to("the store", stream, address).await.map_err(refused)?;
+            stream = client.connect_to("the S3 server", stream, address).await.map_err(refused)?;
         }
         let (sender, driver) = handshake(TokioIo::new(stream)).await.map_err(|error| broken(address, &error))?;
         Ok(Connection { sender, driver: driver.map(drop).boxed().fuse() })
@@ -88,8 +90,9 @@ impl Transport {
 
     fn tls_client(&self) -> Result<tls::Client, HttpError> {
         let path = self.ca.as_deref().or_else(|| SYSTEM_CAS.into_iter().map(Path::new).find(|path| path.exists()));
-        let path =
-            path.ok_or_else(|| fatal("this machine has no CAs", "install ca-certificates, or set archive.ca"))?;
+        let path = path.ok_or_else(|| {
+            fatal("this machine has no CA certificates", "install ca-certificates, or set archive.ca")
+        })?;
         let client = tls::Pem::read(path).and_then(|ca| tls::Client::new(&ca, None));
         client.map_err(|error| fatal(error.to_string(), "check archive.ca"))
     }
@@ -113,7 +116,7 @@ impl HttpService for Transport {
         let is_encrypted = request.uri().scheme_str() != Some("http");
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
         let is_range = request.headers().contains_key(RANGE);
-        let address = aim(&mut request).ok_or_else(|| fatal("the address is no URL", CHECK_ENDPOINT))?;
+        let address = aim(&mut request).ok_or_else(|| fatal("the address is not a valid URL", CHECK_ENDPOINT))?;
         let mut connection = within(CONNECT_TIMEOUT, &address, self.connection(&address, is_encrypted)).await??;
 
         let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
@@ -122,7 +125,8 @@ impl HttpService for Transport {
         let (mut head, body) = answer.map_err(|error| broken(&address, &error))?.into_parts();
         if head.status.is_redirection() {
             let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
-            let cause = format!("{address} answers with a redirect ({}), which is not followed", head.status.as_u16());
+            let cause =
+                format!("{address} returned a redirect ({}), which Flotilla does not follow", head.status.as_u16());
             return Err(fatal(cause, region_advice(region)));
         }
 
@@ -158,7 +162,10 @@ async fn read(address: &str, mut body: Incoming) -> Result<Vec<u8>, HttpError> {
     while let Some(frame) = within(ANSWER_TIMEOUT, address, body.frame()).await? {
         let part = frame.map_err(|error| broken(address, &error))?.into_data().unwrap_or_default();
         if bytes.len() + part.len() > ANSWER_BYTES_MAX {
-            return Err(fatal(format!("{address} sends more than {ANSWER_BYTES_MAX} bytes"), CHECK_ENDPOINT));
+            return Err(fatal(
+                format!("the response from {address} is larger than {ANSWER_BYTES_MAX} bytes"),
+                CHECK_ENDPOINT,
+            ));
         }
         bytes.extend_from_slice(&part);
     }
@@ -177,12 +184,12 @@ async fn drive<T>(driver: &mut Fuse<BoxFuture<'static, ()>>, work: impl Future<O
 
 async fn within<T>(limit: Duration, address: &str, work: impl Future<Output = T>) -> Result<T, HttpError> {
     let done = tokio::time::timeout(limit, work).await;
-    done.map_err(|_| transient(HttpErrorKind::Timeout, format!("{address} does not answer within {limit:?}")))
+    done.map_err(|_| transient(HttpErrorKind::Timeout, format!("{address} did not respond within {limit:?}")))
 }
 
 /// All our requests can be repeated, so it does not matter whether the store has seen this one.
 fn broken(address: &str, error: &hyper::Error) -> HttpError {
-    transient(HttpErrorKind::Request, format!("the connection to {address} broke: {error}"))
+    transient(HttpErrorKind::Request, format!("the connection to {address} failed: {error}"))
 }
 
 fn transient(kind: HttpErrorKind, cause: String) -> HttpError {

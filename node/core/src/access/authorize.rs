@@ -22,7 +22,9 @@ impl Forbidden {
 
     /// For people.
     pub fn with_advice(&self) -> String {
-        format!("{self}: `flotilla acl missing` shows an administrator why, and the command that allows it")
+        format!(
+            "{self}: an administrator can run `flotilla acl missing` to see the reason and how to grant the permission"
+        )
     }
 }
 

@@ -202,7 +202,7 @@ impl Access {
             if let Some(fault) = self.certificate_fault()
                 && self.0.certificate.warnings.count(&fault).is_some()
             {
-                tracing::warn!(%fault, "clients refuse this node's certificate");
+                tracing::warn!(%fault, "clients will reject this node's TLS certificate");
             }
             tokio::time::sleep(READ_EVERY).await;
             if let Err(error) = self.read_files() {
@@ -219,14 +219,14 @@ impl Access {
             new.check_against(&state, self.clock().wall_ms())?;
             new.log_warnings();
             *state = new;
-            tracing::info!("the changed files of tls.certificate, tls.key or tls.client_ca are in use");
+            tracing::info!("reloaded the TLS files (tls.certificate, tls.key, tls.client_ca)");
         }
         Ok(())
     }
 
     fn warn(&self, error: &tls::Error) {
         if self.0.certificate.warnings.count(&error.to_string()).is_some() {
-            tracing::warn!(%error, "this node keeps its old certificate, if it has one");
+            tracing::warn!(%error, "cannot update the TLS certificate; this node keeps its old certificate, if any");
         }
     }
 

@@ -51,7 +51,7 @@ pub fn check_expressions(grant: &Grant) -> Result<(), controller::Error> {
     for (operation, expression) in grant.expressions() {
         if expression != Grant::EVERYTHING && !expression.is_empty() {
             Pattern::new(&filled(expression, &grant.place), FILLED_BYTES_MAX).map_err(|why| {
-                let why = format!("the expression for {} cannot be used: {why}", operation.word());
+                let why = format!("invalid regular expression for the {} permission: {why}", operation.word());
                 controller::Error::new(Code::InvalidRequest, why)
             })?;
         }

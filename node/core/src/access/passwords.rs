@@ -32,7 +32,9 @@ pub fn generate() -> String {
 /// Some door could not carry the password.
 pub async fn keys_of(password: &str) -> Result<Password, Error> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\0') {
-        return Err(unacceptable(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes, and no zero byte")));
+        return Err(unacceptable(format!(
+            "a password must be 1 to {PASSWORD_BYTES_MAX} bytes long and must not contain a NUL byte"
+        )));
     }
 
     let mut scram = BTreeMap::new();
@@ -55,7 +57,10 @@ pub fn scram_keys(algorithm: Algorithm, iterations: u32, salt: &[u8], salted: &[
         return Err(unacceptable(format!("iterations must be from {} to {}", ITERATIONS.start(), ITERATIONS.end())));
     }
     if salt.is_empty() || salted.len() != hash.bytes() {
-        return Err(unacceptable(format!("a salt and a salted password of {} bytes are expected", hash.bytes())));
+        return Err(unacceptable(format!(
+            "the salt must not be empty, and the salted password must be {} bytes long",
+            hash.bytes()
+        )));
     }
 
     let Keys { stored, server } = Keys::of(hash, salted);
@@ -70,7 +75,9 @@ pub fn scram_keys(algorithm: Algorithm, iterations: u32, salt: &[u8], salted: &[
 pub fn imported(algorithm: Algorithm, hash: String) -> Result<Password, Error> {
     let bytes = IMPORTED_SALT_BYTES + hash_of(algorithm).bytes();
     if decode(&hash).len() != bytes {
-        return Err(unacceptable(format!("with this hashing_algorithm, password_hash is {bytes} bytes in base64")));
+        return Err(unacceptable(format!(
+            "with this hashing_algorithm, password_hash must be {bytes} bytes in base64"
+        )));
     }
     Ok(Password { imported: Some(SaltedHash { algorithm, hash: Secret(hash) }), ..Password::default() })
 }

@@ -10,16 +10,17 @@ use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 use super::family::{DEFAULT_INBOXES, Family, Rule, is_of_subjects, may_be_made_up, subject_of};
 use super::{AccessDecision, check_expressions};
 
-const SHARED_INBOXES: &str = "this rule covers the inboxes of all clients. To narrow it, give the client that asks an \
-    inbox prefix of its own, such as _INBOX.NAME: with its colon";
-const MADE_UP: &str = "the client makes these names up, and an ACL that lasts could cover other users' consumers. Give \
-    the consumer a durable name, or allow a prefix of groups yourself";
-const PERHAPS_MADE_UP: &str = "if the client has made this name up, the rule does not last. Give the consumer a \
-    durable name";
-const WHOLE_PREFIX: &str = "this rule covers all keys and channels with the prefix, whatever their id";
-const NO_EXPRESSION: &str = "the expression would get too long, or has a look-around. Write one yourself";
-const ALL_SUBJECTS: &str = "this right would open every subject. First name the allowed subjects in a grant with \
-    --exchange amq.nats";
+const SHARED_INBOXES: &str = "this rule covers the inboxes of all clients. To narrow the rule, give the requesting \
+    client its own inbox prefix, such as `_INBOX.NAME:` (including the colon)";
+const MADE_UP: &str = "the client generates these consumer names, and an ACL that matches them all could also cover \
+    other users' consumers. Give the consumer a durable name, or add an ACL for a group prefix yourself";
+const PERHAPS_MADE_UP: &str = "if the client generated this name, the rule stops matching when the name changes. \
+    Give the consumer a durable name";
+const WHOLE_PREFIX: &str = "this rule covers all keys and channels that start with the prefix";
+const NO_EXPRESSION: &str = "cannot extend the regular expression: it would become too long, or it contains a \
+    look-around. Edit the expression manually";
+const ALL_SUBJECTS: &str = "this permission would allow every subject. First list the allowed subjects with \
+    `flotilla user grant` and --exchange amq.nats";
 
 pub struct Remedy {
     /// `None` where no single rule fits.

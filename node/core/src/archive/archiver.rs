@@ -39,7 +39,7 @@ pub enum ArchiverError {
     OutOfRange { name: &'static str, least: Duration },
     #[error("the archive is off: turn it on with `flotilla archive on`")]
     Off,
-    #[error("no running node has a place for the archive: set archive.to in a node's configuration, and restart it")]
+    #[error("no running node has an archive location: set archive.to in a node's configuration, and restart that node")]
     NoPlace,
     /// The text names the nodes and the setting.
     #[error("{0}")]

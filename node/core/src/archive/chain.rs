@@ -92,7 +92,7 @@ impl Chain {
         Err(match parent {
             Some(Name::Point(parent)) if self.link.is_none() => FormatError::damaged(&parent, MISSING),
             Some(Name::Point(parent)) => FormatError::damaged(&parent, CHANGED),
-            _ => FormatError::damaged(read.name, "does not follow its parent"),
+            _ => FormatError::damaged(read.name, "does not continue from the previous recovery point"),
         })
     }
 }

@@ -29,10 +29,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// A request to the store gets three intervals, and this at most.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(super) const PROBES: &str = "flotilla-probe/";
-const UNSEALED: &str = "the cluster has users or a CA, which would reach S3 unencrypted: set archive.key_file, or \
-    archive.plain = true";
-const UNMARKED: &str = "its place lacks the archive's marker: mount it, or give a local folder to one node alone. If \
-    the place is new, run `flotilla archive on` without options";
+const UNSEALED: &str = "the cluster's user credentials or CA key would be stored in S3 unencrypted: set \
+    archive.key_file to encrypt the archive, or set archive.plain = true to allow this";
+const UNMARKED: &str = "the archive location has no marker file (flotilla-archive.txt): check that the location is \
+    mounted. For a local directory, set archive.to on one node only. If the location is new, run `flotilla archive \
+    on` without options";
 
 pub(super) type RoundError = CopyError<FormatError>;
 
@@ -93,7 +94,7 @@ impl Archiver {
         let probed = match timeout(PROBE_TIMEOUT, self.try_requests(marks)).await {
             Ok(Err(FormatError::Unmarked)) => Err(failure(UNMARKED)),
             Ok(probed) => probed,
-            Err(_) => Err(failure("the archive's place does not answer")),
+            Err(_) => Err(failure("the archive location did not respond in time")),
         };
         self.state().report.place_error = probed.as_ref().err().map(ToString::to_string);
         probed
@@ -109,7 +110,7 @@ impl Archiver {
         let read = archive.store.get(&name, 0..written.len() as u64).await?;
         let listed = archive.store.list(PROBES).await?;
         if read != written || listed.iter().all(|object| object.name != name) {
-            return Err(failure("the archive's place does not show what was just written to it"));
+            return Err(failure("the archive location did not return or list a test object that was just written"));
         }
         // A place that forbids deleting still keeps points, so the status only warns of it.
         let _forbidden_at_worst = archive.store.delete(&name).await;
@@ -157,7 +158,7 @@ fn note_progress(state: &mut State, purpose: Purpose, event: &CopyEvent) {
             progress.bytes += bytes;
             progress.total_bytes = progress.total_bytes.max(progress.bytes);
         }
-        CopyEvent::BeginsAgain(ref why) => tracing::warn!(why, "a copy for the archive begins again"),
+        CopyEvent::BeginsAgain(ref why) => tracing::warn!(why, "restarting a copy to the archive"),
         CopyEvent::Waiting(_) | CopyEvent::Deleted { .. } => {}
     }
 }

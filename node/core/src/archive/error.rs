@@ -17,17 +17,20 @@ pub enum FormatError {
     Key(#[from] KeyError),
     #[error(transparent)]
     Choice(#[from] ChoiceError),
-    #[error("the place lacks the archive's marker: mount it, or run `flotilla archive on` again if it is new")]
+    #[error(
+        "the archive location has no marker file (flotilla-archive.txt): check that the location is mounted. If the \
+         location is new, run `flotilla archive on` again"
+    )]
     Unmarked,
     /// `fetch` and `verify` look for the newest `intact` point.
     #[error("the archive is damaged: {object} {fault}{}", advice(.intact.as_deref()))]
     Damaged { object: String, fault: String, intact: Option<Box<PointName>> },
     /// Every object is as it was written, so hashes cannot tell which earlier point would do.
-    #[error("the point's copy of {name} cannot be replayed: {error}")]
+    #[error("the log of {name} in this recovery point cannot be replayed: {error}")]
     Unreplayable { name: String, error: std::io::Error },
-    #[error("a newer Flotilla wrote {object}, in format {format}: read it with that version or a later one")]
+    #[error("a newer Flotilla version wrote {object} in format {format}: use that version or a later one")]
     Newer { object: String, format: u8 },
-    #[error("the cluster is too large for one point of an archive")]
+    #[error("the cluster is too large for the archive: a recovery point would exceed the size limit")]
     TooLarge,
 }
 
@@ -35,30 +38,34 @@ pub enum FormatError {
 pub enum KeyError {
     #[error("the key file {} cannot be read: {error}", path.display())]
     Unreadable { path: PathBuf, error: std::io::Error },
-    #[error("a key file needs 32 to 65536 bytes: make one with `openssl rand -base64 32`")]
+    #[error("the key file must contain 32 to 65536 bytes: generate a key with `openssl rand -base64 32`")]
     Length,
-    #[error("this build cannot encrypt, since it lacks the feature `tls`")]
+    #[error("encryption is not supported: this binary was built without the `tls` feature")]
     NotBuilt,
-    #[error("{0} is encrypted: give its key with --key-file or archive.key_file")]
+    #[error("{0} is encrypted: specify the key with --key-file or archive.key_file")]
     Needed(String),
     #[error("{0} is encrypted with another key: check --key-file or archive.key_file")]
     Wrong(String),
-    #[error("{0} is not encrypted, so the key cannot vouch for it: leave out the key if you trust the place")]
+    #[error(
+        "{0} is not encrypted, so it cannot be verified with the key: omit the key if you trust the archive location"
+    )]
     Unsealed(String),
 }
 
 /// The archive lacks what was asked for.
 #[derive(Debug, thiserror::Error)]
 pub enum ChoiceError {
-    #[error("the place holds no point of an archive")]
+    #[error("the archive location contains no recovery points")]
     Empty,
-    #[error("the place holds the archives of these clusters, so choose one with --cluster: {}", .0.join(", "))]
+    #[error("the archive location contains several clusters; choose one with --cluster: {}", .0.join(", "))]
     Clusters(Vec<String>),
-    #[error("the archive has no point that early: its first is of {:.3}", .0.time())]
+    #[error("the archive has no recovery point at or before that time: the earliest is from {:.3}", .0.time())]
     TooEarly(Box<PointName>),
-    #[error("the archive has only partial points up to that time: --partial takes one")]
+    #[error("the archive has only partial recovery points up to that time: add --partial to use one")]
     OnlyPartial,
-    #[error("the point has no topic or stream {0}: choose an earlier point with --at if it was deleted")]
+    #[error(
+        "the recovery point has no topic or stream {0}: if it was deleted, choose an earlier recovery point with --at"
+    )]
     NoTopic(String),
 }
 
@@ -69,9 +76,10 @@ impl FormatError {
 }
 
 pub(super) const MISSING: &str = "is missing";
-pub(super) const CHANGED: &str = "was changed or cut off";
+pub(super) const CHANGED: &str = "was modified or truncated";
 
 fn advice(intact: Option<&PointName>) -> String {
-    intact
-        .map_or_else(String::new, |point| format!("\nthe newest intact point is {point}: use --at {:.3}", point.time()))
+    intact.map_or_else(String::new, |point| {
+        format!("\nthe newest intact recovery point is {point}: use --at {:.3}", point.time())
+    })
 }

@@ -210,7 +210,7 @@ impl Replayed {
                 None => frame.is_snapshot || frame.index == 0,
             };
             if !follows {
-                return Err(io::Error::other(format!("entry {} does not follow the one before it", frame.index)));
+                return Err(io::Error::other(format!("log entry {} does not follow the previous entry", frame.index)));
             }
             if is_shard {
                 frame.shard()?;

@@ -33,8 +33,9 @@ pub(super) struct PacedStore {
 impl PacedStore {
     async fn within<T>(&self, bytes: u64, request: ObjectFuture<'_, T>) -> Result<T, ObjectError> {
         let limit = self.timeout + Duration::from_secs(bytes.min(REQUEST_BYTES_MAX) / BYTES_PER_SECOND_MIN);
-        let late =
-            |_| ObjectError::Failed(format!("the archive's place gave no answer in {}", duration_in_words(limit)));
+        let late = |_| {
+            ObjectError::Failed(format!("the archive location did not respond within {}", duration_in_words(limit)))
+        };
         timeout(limit, request).await.map_err(late)?
     }
 

@@ -100,7 +100,7 @@ impl Archive {
 /// A cluster's id with the time that tells a restored cluster from the lost one.
 fn with_last_point(listing: &Listing) -> String {
     match listing.choose(None, true) {
-        Ok(point) => format!("{} (last point {:.3})", listing.cluster_id, point.time()),
+        Ok(point) => format!("{} (last recovery point {:.3})", listing.cluster_id, point.time()),
         Err(_) => listing.cluster_id.clone(),
     }
 }

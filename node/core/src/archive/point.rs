@@ -118,7 +118,9 @@ impl Point {
         };
         let json = Compression::Zstd.decompress(&compressed, POINT_BYTES_MAX).ok();
         let point = json.and_then(|json| serde_json::from_slice::<Self>(&json).ok());
-        point.filter(|point| point.is_valid(name)).ok_or_else(|| FormatError::damaged(name, "is no valid point"))
+        point
+            .filter(|point| point.is_valid(name))
+            .ok_or_else(|| FormatError::damaged(name, "is not a valid recovery point"))
     }
 
     /// Checks every length before anything is requested or allocated by it.

@@ -112,8 +112,8 @@ impl Archiver {
         }
         match &error {
             _ if error == state.report.error => {}
-            Some(error) => tracing::warn!(error, "the archive gets no point"),
-            None => tracing::info!("the archive gets points again"),
+            Some(error) => tracing::warn!(error, "cannot write a recovery point to the archive"),
+            None => tracing::info!("resumed writing recovery points to the archive"),
         }
         state.report.error = error;
         state.report.rounds.ended = state.report.rounds.begun;
@@ -171,7 +171,7 @@ impl Term {
         if let CopyError::Sink(error) = &error {
             self.note_damage(&archive, error).await?;
         }
-        tracing::warn!(reason = %error, "the archive needs a new generation");
+        tracing::warn!(reason = %error, "the archive needs a new generation (full backup)");
         self.head.lock().basis = Basis::Nothing;
         self.extend(&archive, Basis::Nothing).await
     }

@@ -130,9 +130,12 @@ pub(super) fn differences(reports: &Reports) -> Vec<String> {
     let mut found = Vec::new();
     for (node, report) in placed {
         if report.place != model.place {
-            found.push(format!("nodes {first} and {node} differ in archive.to: give them the same place, or one none"));
+            found.push(format!(
+                "nodes {first} and {node} differ in archive.to: set the same archive location on both, or remove \
+                 the setting from one node"
+            ));
         } else if report.key_id.is_some() && model.key_id.is_some() && report.key_id != model.key_id {
-            found.push(format!("nodes {first} and {node} differ in archive.key_file: give them the same key"));
+            found.push(format!("nodes {first} and {node} differ in archive.key_file: use the same key on both"));
         }
     }
     found

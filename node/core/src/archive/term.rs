@@ -63,7 +63,7 @@ impl Term {
     pub async fn note_damage(&self, archive: &Archive, error: &FormatError) -> Result<(), FormatError> {
         let FormatError::Damaged { object, fault, .. } = error else { return Ok(()) };
         archive.check_marker().await?;
-        tracing::error!(%error, "the archiver has found damage");
+        tracing::error!(%error, "the archiver found a damaged or missing object");
         self.archiver.state().damage = Some((format!("{object} {fault}"), Instant::now()));
 
         let mut head = self.head.lock();

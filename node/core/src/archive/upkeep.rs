@@ -51,11 +51,11 @@ impl Term {
             passed = Some(Instant::now());
             interval_max = if failed.is_some() { RETRY_DELAY_MAX } else { PASS_INTERVAL_MAX };
 
-            let failed = failed.map(|error| format!("a check or a new generation fails: {error}"));
+            let failed = failed.map(|error| format!("archive verification or a new full backup failed: {error}"));
             let error = failed.or_else(|| upkeep.unpruned.as_ref().map(|(words, _)| words.clone()));
             let before = std::mem::replace(&mut self.archiver.state().report.upkeep_error, error.clone());
             if let Some(error) = error.filter(|error| before.as_ref() != Some(error)) {
-                tracing::warn!(error, "the archive's upkeep fails");
+                tracing::warn!(error, "archive maintenance failed");
             }
         }
     }
@@ -139,10 +139,10 @@ impl Upkeep {
         self.unpruned = None;
         match pruned {
             Ok(0) => {}
-            Ok(objects) => tracing::info!(objects, "the archive is pruned"),
+            Ok(objects) => tracing::info!(objects, "deleted expired objects from the archive"),
             Err(error) => {
                 self.term.note_damage(archive, &error).await?;
-                self.unpruned = Some((format!("old points are not deleted: {error}"), Instant::now() + delay));
+                self.unpruned = Some((format!("cannot delete old recovery points: {error}"), Instant::now() + delay));
             }
         }
         Ok(())
@@ -177,7 +177,7 @@ impl Upkeep {
         archiver.state().renewal = None;
 
         let chain = copied?;
-        tracing::info!(generation = %chain.generation, "the archive has a new generation");
+        tracing::info!(generation = %chain.generation, "completed a new archive generation (full backup)");
         let mut head = self.term.head.lock();
         head.unread.clone_from(&chain.first);
         head.replacement = Some((old.generation, Basis::Chain(Box::new(chain))));

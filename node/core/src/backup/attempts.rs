@@ -174,7 +174,7 @@ fn refusal<'a>(causes: impl Iterator<Item = (&'a String, &'a String)>) -> String
     }
 
     let count = names.values().map(Vec::len).sum::<usize>();
-    let mut text = format!("{count} partition{} cannot be copied whole", if count == 1 { "" } else { "s" });
+    let mut text = format!("{count} partition{} cannot be copied completely", if count == 1 { "" } else { "s" });
     for (cause, names) in names {
         let (shown, others) = names.split_at(names.len().min(NAMES_SHOWN));
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };

@@ -94,7 +94,7 @@ impl<'a, S: Sink> Copier<'a, S> {
         for (group, part) in &mut copied.left_out {
             part.has_older_copy = copied.groups.contains_key(group);
             if part.has_older_copy {
-                part.reason += "; the copy may hold unconfirmed writes";
+                part.reason += "; the copy may contain unacknowledged writes";
             }
         }
         Ok(copied)
@@ -166,9 +166,13 @@ impl<'a, S: Sink> Copier<'a, S> {
 
             self.sink.lock().await.discard(source.group).map_err(CopyError::Sink)?;
             let lost = match outcome {
-                Outcome::Lost(words) => Outcome::Lost(format!("node {} did not deliver it: {words}", replica.node)),
+                Outcome::Lost(words) => {
+                    Outcome::Lost(format!("cannot read the partition from node {}: {words}", replica.node))
+                }
                 // Whoever wants a deleted topic back takes the last copy from before the deletion, which must have it.
-                _ if source.had.is_some() && !self.may_lose => return Ok(Outcome::Lost("it was deleted".to_owned())),
+                _ if source.had.is_some() && !self.may_lose => {
+                    return Ok(Outcome::Lost("the partition was deleted".to_owned()));
+                }
                 deleted => return Ok(deleted),
             };
             *has_failed = true;

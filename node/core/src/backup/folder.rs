@@ -24,17 +24,20 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{0} is not empty: name a new or empty folder")]
+    #[error("{0} is not empty: specify a new or empty directory")]
     NotEmpty(PathBuf),
-    #[error("{0} is no backup, or the backup was interrupted: {SEAL} is missing")]
+    #[error("{0} is not a backup, or the backup was interrupted: {SEAL} is missing")]
     Unsealed(PathBuf),
     #[error("the backup is damaged:\n  {}", .0.join("\n  "))]
     Damaged(Vec<String>),
-    #[error("a newer Flotilla made this backup: restore it with that version or a later one")]
+    #[error("a newer Flotilla version created this backup: restore it with that version or a later one")]
     Newer,
-    #[error("the folder holds one topic of an archive, and lacks {0}: restore that topic with --topic, or fetch all")]
+    #[error(
+        "the directory contains only one topic from an archive, and {0} is missing: restore the fetched topic with \
+         --topic, or run `flotilla archive fetch` without --topic"
+    )]
     NotFetched(String),
-    #[error("the backup needs more nodes: {0}")]
+    #[error("not enough nodes to restore the backup: {0}")]
     TooFewNodes(model::controller::Error),
     #[error("{path}: {error}")]
     Io { path: PathBuf, error: io::Error },
@@ -82,7 +85,7 @@ pub struct LeftOut {
 
 impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let share = if self.has_older_copy { "perhaps the newest writes" } else { "all" };
+        let share = if self.has_older_copy { "possibly the newest writes" } else { "all" };
         write!(f, "{share} of {}: {}", self.name, self.reason)
     }
 }
@@ -217,7 +220,7 @@ impl BackupFolder {
         for &(group, part) in parts {
             let fault = match self.checksum(*group, progress) {
                 Ok(found) if found == part.sha256 => continue,
-                Ok(_) => "was changed or cut off".to_owned(),
+                Ok(_) => "was modified or truncated".to_owned(),
                 Err(error) => unreadable(&error),
             };
             faults.push(format!("{} ({}) {fault}", self.path_of(*group).display(), part.name));

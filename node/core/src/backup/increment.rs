@@ -45,7 +45,8 @@ impl Plan {
                 Relation::Ahead => self.sources.push(source),
                 // Older metadata does not name the newer groups, which would count as ended.
                 Relation::Behind if source.group == GroupId::CONTROLLER => {
-                    let words = "the controller lacks a majority, and its best replica is older than the last copy";
+                    let words =
+                        "no controller quorum, and the newest reachable metadata is older than the previous backup";
                     return Err(CopyError::Pause { words: words.to_owned(), silent: String::new() });
                 }
                 Relation::Same | Relation::Behind => {}
@@ -94,9 +95,9 @@ impl Source {
 pub(super) enum BadPiece {
     #[error("the log ends before entry {0}")]
     Empty(u64),
-    #[error("entry {came} came in place of {next}")]
+    #[error("expected log entry {next}, but received entry {came}")]
     OutOfOrder { came: u64, next: u64 },
-    #[error("the entries do not continue those of the sink")]
+    #[error("the log entries do not continue from the entries that were already copied")]
     Diverged,
     #[error(transparent)]
     Unreadable(#[from] io::Error),

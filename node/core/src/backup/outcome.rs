@@ -61,7 +61,7 @@ pub enum CopyError<E> {
     #[error("{0}")]
     Lost(String),
     /// What the sink holds is no past of this cluster. Only a sink that holds nothing gets further.
-    #[error("{0} does not continue what was copied before: the data folders were rolled back")]
+    #[error("the log of {0} has diverged from the previous backup: the data directories were rolled back")]
     Diverged(String),
     /// The nodes cannot afford the copy.
     #[error("{0}")]

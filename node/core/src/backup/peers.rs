@@ -67,7 +67,7 @@ impl Backups {
         let (mut nodes, away): (Vec<_>, Vec<_>) = image.nodes.keys().copied().partition(|node| self.reaches(*node));
         // This node cuts its replicas in the copy's task, so the requests to the others must be on their way by then.
         nodes.sort_by_key(|node| *node == cluster.node_id());
-        let absences: String = away.iter().map(|node| format!("; node {node} does not answer")).collect();
+        let absences: String = away.iter().map(|node| format!("; node {node} is unreachable")).collect();
 
         let mut groups = NodeCut::default();
         groups.add_names(&image, true);
@@ -77,7 +77,7 @@ impl Backups {
             let is_led = cluster.leader(group).node.is_some_and(|leader| nodes.contains(&leader));
             if !is_led && required.contains(&group) && !groups.exclusive.contains(&group) {
                 let is_lasting = cluster.is_majority_down(group);
-                let lack = if is_lasting { "its replicas lack a majority" } else { "it has no leader" };
+                let lack = if is_lasting { "no quorum of replicas" } else { "no leader" };
                 obstacles.insert(group, Obstacle { name, cause: format!("{lack}{absences}"), is_lasting });
             }
         }
@@ -96,7 +96,7 @@ impl Backups {
     pub(crate) async fn answer(&self, id: u64, step: BackupStep) -> Result<Answered, RemoteError> {
         let caller = Caller::owner();
         let refusal = |error: BackupError| match error {
-            BackupError::TooSlow => RemoteError::failed("the nodes did not all pause in time"),
+            BackupError::TooSlow => RemoteError::failed("not all nodes paused for the backup in time"),
             other => RemoteError::failed(other),
         };
 
@@ -185,7 +185,7 @@ impl Session for PeerSession {
                 sleep(ALARM_INTERVAL).await;
                 if let Some(node) = self.cluster.disk_alarms().iter().find(|node| sources.contains(*node)) {
                     return format!(
-                        "the disk of node {node} is nearly full, and retention frees nothing during a copy"
+                        "the disk of node {node} is nearly full, and retention cannot free space during a backup"
                     );
                 }
                 if kept.elapsed() >= KEEP_INTERVAL {
@@ -219,7 +219,7 @@ impl Drop for PeerSession {
 }
 
 fn failed_pause(node: NodeId, error: AskError) -> NodeError {
-    NodeError::Final(format!("the pause of node {node} failed: {error}"))
+    NodeError::Final(format!("cannot pause node {node} for the backup: {error}"))
 }
 
 fn passing(error: AskError) -> NodeError {

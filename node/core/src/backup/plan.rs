@@ -74,8 +74,8 @@ impl Plan {
     ) -> Result<Self, NodeError> {
         let refusal = |words: &str| NodeError::Passing(words.to_owned());
         let controller = ChosenReplica::among(cuts, GroupId::CONTROLLER)
-            .ok_or_else(|| refusal("no node that answers has the cluster's metadata"))?;
-        let metadata = cuts.get(&controller.node).ok_or_else(|| refusal("a node has changed its id"))?;
+            .ok_or_else(|| refusal("no reachable node has the cluster's metadata"))?;
+        let metadata = cuts.get(&controller.node).ok_or_else(|| refusal("a node changed its id during the backup"))?;
         // Metadata that no majority vouches for may be old, so its groups do not stand for those of a later pause.
         let groups = || metadata.names.keys().copied().collect();
         if controller.is_whole {
@@ -84,7 +84,7 @@ impl Plan {
 
         let NodeCut { wall_ms, lacks_security, .. } = *metadata;
         if cuts.values().any(|cut| cut.lacks_security != lacks_security) {
-            return Err(refusal("a node's token serves only that node: use --user, or the setting admin.token"));
+            return Err(refusal("a node token is valid only on its own node: use --user, or the setting admin.token"));
         }
         let mut plan = Self { wall_ms, lacks_security, ..Self::default() };
         plan.cuts.extend(cuts.iter().map(|(node, cut)| (*node, cut.replicas.keys().copied().collect::<BTreeSet<_>>())));
@@ -99,10 +99,9 @@ impl Plan {
                     continue;
                 }
                 let cause = obstacles.get(&group).map(|obstacle| obstacle.cause.clone());
-                let mut reason =
-                    cause.unwrap_or_else(|| "it had no leader with a majority during the pause".to_owned());
+                let mut reason = cause.unwrap_or_else(|| "no leader with a quorum when the backup started".to_owned());
                 if let Some((node, _)) = cuts.iter().find(|(_, cut)| cut.opening.contains(&group)) {
-                    reason += &format!("; node {node} has yet to open its replica, so try again");
+                    reason += &format!("; node {node} has not opened its replica yet, so try again");
                     plan.opening += 1;
                 }
                 plan.left_out.insert(group, LeftOut { name: name.clone(), reason, has_older_copy: choice.is_some() });

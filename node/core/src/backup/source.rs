@@ -28,15 +28,18 @@ const READ_BYTES: usize = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("this node does not know the backup: it restarted, or was not asked for {IDLE_MAX:?}")]
+    #[error("unknown backup: this node restarted, or received no request for the backup for {IDLE_MAX:?}")]
     Unknown,
-    #[error("{BACKUPS_MAX} backups are running; an abandoned one ends after {IDLE_MAX:?}")]
+    #[error(
+        "{BACKUPS_MAX} backups are running, which is the limit: try again later. An abandoned backup expires after \
+         {IDLE_MAX:?}"
+    )]
     TooMany,
-    #[error("the nodes did not all pause within {PAUSE_MAX:?}")]
+    #[error("not all nodes paused for the backup within {PAUSE_MAX:?}")]
     TooSlow,
     #[error("the topic was deleted")]
     Deleted,
-    #[error("this node has no replica that holds these entries")]
+    #[error("this node has no replica that contains the requested log entries")]
     NotHeld,
     #[error(transparent)]
     Access(#[from] access::AccessError),
@@ -152,7 +155,7 @@ impl Backups {
     /// `TooSlow`: the pause has ended by itself, and the backup with it.
     pub async fn resume(&self, id: u64) -> Result<NodeCut, BackupError> {
         let report = self.resume_quietly(id).await?;
-        tracing::info!(id, replicas = report.replicas.len(), "a backup begins");
+        tracing::info!(id, replicas = report.replicas.len(), "backup started");
         Ok(report)
     }
 
@@ -180,7 +183,7 @@ impl Backups {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(id, %error, "the backup can get only the applied entries of this node's controller");
+                    tracing::warn!(id, %error, "the backup can read only this controller replica's applied entries");
                     report.replicas.entry(GroupId::CONTROLLER).and_modify(|replica| replica.log_end = None);
                 }
             }
@@ -256,7 +259,7 @@ impl Backups {
         loop {
             let Some(expires) = self.running.lock().get(&id).map(|backup| backup.expires) else { return };
             if expires <= Instant::now() {
-                tracing::warn!(id, "a backup was abandoned");
+                tracing::warn!(id, "canceled an abandoned backup after a timeout");
                 return self.end(id);
             }
             sleep_until(expires).await;

@@ -7,7 +7,8 @@ use std::str::FromStr;
 
 use super::units::{Raw, Setting};
 
-const NO_PASSWORD: &str = "must hold no user, password or query: put the access key into archive.credentials_file";
+const NO_PASSWORD: &str =
+    "must not contain a user name, password or query string: put the access key into archive.credentials_file";
 
 /// The default has no place.
 #[derive(Clone, Debug, Default)]
@@ -38,9 +39,13 @@ impl ArchiveConfig {
         let rules = [
             (may_hold_secret(endpoint), "archive.endpoint", NO_PASSWORD),
             (!is_http, "archive.endpoint", "must begin with https:// or http://"),
-            (is_folder && self.endpoint.is_some(), "archive.endpoint", "needs a place that begins with s3://"),
-            (self.role && self.credentials_file.is_some(), "archive.role", "set this or archive.credentials_file"),
-            (self.plain && self.key_file.is_some(), "archive.plain", "set this or archive.key_file, not both"),
+            (is_folder && self.endpoint.is_some(), "archive.endpoint", "requires archive.to to begin with s3://"),
+            (
+                self.role && self.credentials_file.is_some(),
+                "archive.role",
+                "cannot be set together with archive.credentials_file",
+            ),
+            (self.plain && self.key_file.is_some(), "archive.plain", "cannot be set together with archive.key_file"),
         ];
         rules.into_iter().filter(|(is_broken, ..)| *is_broken).map(|(_, key, text)| (key, text)).collect()
     }
@@ -65,14 +70,14 @@ impl FromStr for ArchivePlace {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || "a folder or s3://bucket/prefix is expected".to_owned();
+        let expected = || "expected a directory or s3://bucket/prefix".to_owned();
         // A mistyped URL must not become a folder on the disk that the archive is meant to outlive.
         let is_url = text.split('/').next().is_some_and(|first| first.contains(':'));
         if !is_url {
             return if text.is_empty() { Err(expected()) } else { Ok(Self::Folder(text.into())) };
         }
         if may_hold_secret(text) {
-            return Err(format!("the place {NO_PASSWORD}"));
+            return Err(format!("the archive location {NO_PASSWORD}"));
         }
 
         let path = text.strip_prefix("s3://").ok_or_else(expected)?.trim_end_matches('/');

@@ -34,7 +34,10 @@ pub fn conflicts(nodes: &[Node]) -> Vec<String> {
         for other in founders.iter().filter(|other| other.file != node.file) {
             let address = peer_address(&other.config);
             if node.config.seeds.iter().all(|seed| surely_differ(seed, &address)) {
-                found.push(format!("{}: seeds lacks {address}, the peer address of {}", node.file, other.file));
+                found.push(format!(
+                    "{}: seeds does not include {address}, the peer address of {}",
+                    node.file, other.file
+                ));
             }
         }
     }
@@ -47,7 +50,10 @@ fn lacking_listeners(nodes: &[Node]) -> Vec<String> {
     let mut found = Vec::new();
     for name in names {
         for node in nodes.iter().filter(|node| node.kafka_extra.iter().all(|extra| extra.name != *name)) {
-            found.push(format!("{}: listeners.kafka_extra lacks \"{name}\", which other nodes have", node.file));
+            found.push(format!(
+                "{}: listeners.kafka_extra does not include \"{name}\", which other nodes have",
+                node.file
+            ));
         }
     }
     found
@@ -77,7 +83,10 @@ fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> 
         (is_only_one_secure, "secure must be the same"),
         (both_name_cluster && one.cluster_id != other.cluster_id, "cluster_id must be the same"),
         (both_found && one.bootstrap_expect != other.bootstrap_expect, "bootstrap_expect must be the same"),
-        (one.seeds.is_empty() && other.seeds.is_empty(), "without seeds each founds a cluster of its own"),
+        (
+            one.seeds.is_empty() && other.seeds.is_empty(),
+            "seeds is not set, so each node would bootstrap a separate cluster",
+        ),
         (
             both_speak_amqp && !one.listeners.amqp.users.is_same(&other.listeners.amqp.users),
             "amqp.users must be the same",

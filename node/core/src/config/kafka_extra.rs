@@ -64,7 +64,7 @@ impl<T: Setting> Setting for Named<T> {
     fn read(raw: &Raw) -> Result<Self, String> {
         let text = String::read(raw)?;
         let Some((name, address)) = text.split_once("://") else {
-            return Err(format!("\"name://host:port\" is expected, not \"{text}\""));
+            return Err(format!("expected \"name://host:port\", not \"{text}\""));
         };
 
         let name = name.to_ascii_lowercase();
@@ -74,8 +74,8 @@ impl<T: Setting> Setting for Named<T> {
         }
         if SECURITY_PROTOCOLS.contains(&name.as_str()) {
             return Err(format!(
-                "the name in \"{text}\" turns on neither TLS nor logins, which hold for all listeners alike; \
-                 choose a name such as \"external\""
+                "the listener name in \"{text}\" must not be a security protocol, because the same TLS and \
+                 authentication settings apply to all listeners; choose a name such as \"external\""
             ));
         }
         Ok(Self { name, address: T::read(&Raw::Text(address.to_owned()))? })

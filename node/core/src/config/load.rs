@@ -204,7 +204,7 @@ impl Loader {
         });
         match assignment.split_once('=') {
             Some((name, value)) => self.set(name.trim(), &Raw::Text(value.trim().to_owned()), source),
-            None => self.problem(source, "KEY=VALUE is expected".to_owned()),
+            None => self.problem(source, "expected KEY=VALUE".to_owned()),
         }
     }
 
@@ -231,7 +231,7 @@ impl Loader {
                     Some(raw) => self.set(&name, &raw, source),
                     None => self.problem(
                         source,
-                        format!("{name}: a text, a number, true, false or a list of them is expected"),
+                        format!("{name}: expected a string, a number, true, false or a list of these"),
                     ),
                 },
             }
@@ -255,7 +255,7 @@ pub fn pasted_hint(text: &str, error: &toml::de::Error) -> String {
 fn unknown(name: &str) -> String {
     match keys::nearest(name) {
         Some(near) => format!("unknown setting \"{name}\"; did you mean \"{near}\"?"),
-        None => format!("unknown setting \"{name}\"; `flotilla server --print-config` lists all"),
+        None => format!("unknown setting \"{name}\"; `flotilla server --print-config` lists all settings"),
     }
 }
 

@@ -25,7 +25,8 @@ pub fn parse(text: &str) -> Result<EnvFilter, String> {
     let filter = EnvFilter::try_new(format!("{base},{}", translated.join(",")));
     filter.ok().filter(|_| directives.iter().all(is_known)).ok_or_else(|| {
         format!(
-            "\"{text}\" is no filter; use error, warn, info, debug, trace or off, or for example \"info,raft=debug\""
+            "\"{text}\" is not a valid log filter; use error, warn, info, debug, trace or off, or for example \
+             \"info,raft=debug\""
         )
     })
 }

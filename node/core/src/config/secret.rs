@@ -40,7 +40,7 @@ impl fmt::Debug for Secret {
 
 impl Setting for Secret {
     fn read(raw: &Raw) -> Result<Self, String> {
-        String::read(raw).map(|text| Self::new(&text)).map_err(|_| "one text is expected".to_owned())
+        String::read(raw).map(|text| Self::new(&text)).map_err(|_| "expected a single string".to_owned())
     }
 
     /// Always empty, so that what is printed may be shared.

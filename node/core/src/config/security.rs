@@ -74,7 +74,7 @@ impl Setting for UserFrom {
         let word = String::read(raw)?;
         let found =
             [Self::CommonName, Self::AlternativeName, Self::Subject].into_iter().find(|part| part.word() == word);
-        found.ok_or_else(|| format!("cn, san or subject is expected, not \"{word}\""))
+        found.ok_or_else(|| format!("expected cn, san or subject, not \"{word}\""))
     }
 
     fn show(&self) -> String {

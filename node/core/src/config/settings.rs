@@ -93,7 +93,7 @@ impl Settings {
             let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
             *secret = Secret::new(text::decode(&bytes).map_err(|error| failed(error.to_string()))?.trim());
             if secret.bytes().len() < Secret::BYTES_MIN {
-                return Err(failed(format!("the secret must have {} bytes or more", Secret::BYTES_MIN)));
+                return Err(failed(format!("the secret must be at least {} bytes long", Secret::BYTES_MIN)));
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ pub enum TextError {
         byte: u8,
     },
     /// An odd number of bytes, or an unpaired surrogate.
-    #[error("the text begins as UTF-16, but line {line} has half a character: save the text as UTF-8")]
+    #[error("the text begins as UTF-16, but line {line} has an incomplete character: save the text as UTF-8")]
     BrokenUtf16 {
         /// Counted from 1.
         line: usize,

@@ -29,7 +29,7 @@ impl Raw {
     fn text(&self) -> Result<&str, String> {
         match self {
             Self::Text(text) => Ok(text.trim()),
-            Self::List(_) => Err("one value is expected, not a list".to_owned()),
+            Self::List(_) => Err("expected a single value, not a list".to_owned()),
         }
     }
 }
@@ -99,7 +99,7 @@ impl std::str::FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("a size such as \"64 MiB\" is expected, not \"{text}\"");
+        let expected = || format!("expected a size such as \"64 MiB\", not \"{text}\"");
         let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
         let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
             "" | "b" | "bytes" => 1,
@@ -116,7 +116,9 @@ impl std::str::FromStr for ByteSize {
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         // In much of the world "1.500 MB" is fifteen hundred.
         if decimals.len() > if factor == 1 { 0 } else { 2 } {
-            return Err(format!("the point in \"{text}\" may group thousands: write the size without it"));
+            return Err(format!(
+                "\"{text}\" is ambiguous, because the dot could be a thousands separator: write the size without a dot"
+            ));
         }
         let digits: u64 = format!("{whole}{decimals}").parse().map_err(|_| expected())?;
         let bytes = u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32);
@@ -147,7 +149,7 @@ impl std::str::FromStr for HostPort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("\"host:port\" is expected, not \"{text}\"");
+        let expected = || format!("expected \"host:port\", not \"{text}\"");
         let (host, port) = text.rsplit_once(':').ok_or_else(expected)?;
         let host = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host);
         let port: u16 = port.parse().map_err(|_| expected())?;
@@ -183,7 +185,7 @@ impl Setting for String {
 impl Setting for PathBuf {
     fn read(raw: &Raw) -> Result<Self, String> {
         match raw.text()? {
-            "" => Err("a path is expected".to_owned()),
+            "" => Err("the path must not be empty".to_owned()),
             path => Ok(Self::from(path)),
         }
     }
@@ -196,7 +198,7 @@ macro_rules! whole_numbers {
     ($($number:ty),+) => {$(impl Setting for $number {
         fn read(raw: &Raw) -> Result<Self, String> {
             let text = raw.text()?;
-            text.parse().map_err(|_| format!("a whole number of 0 or more is expected, not \"{text}\""))
+            text.parse().map_err(|_| format!("expected a whole number of 0 or more, not \"{text}\""))
         }
         fn show(&self) -> String {
             self.to_string()
@@ -208,7 +210,7 @@ whole_numbers!(u32, usize);
 impl Setting for bool {
     fn read(raw: &Raw) -> Result<Self, String> {
         let text = raw.text()?;
-        text.parse().map_err(|_| format!("true or false is expected, not \"{text}\""))
+        text.parse().map_err(|_| format!("expected true or false, not \"{text}\""))
     }
     fn show(&self) -> String {
         self.to_string()
@@ -218,7 +220,7 @@ impl Setting for bool {
 impl Setting for SocketAddr {
     fn read(raw: &Raw) -> Result<Self, String> {
         let text = raw.text()?;
-        text.parse().map_err(|_| format!("an address such as \"127.0.0.1:9092\" is expected, not \"{text}\""))
+        text.parse().map_err(|_| format!("expected an address such as \"127.0.0.1:9092\", not \"{text}\""))
     }
     fn show(&self) -> String {
         quote(&self.to_string())
@@ -257,7 +259,7 @@ impl Setting for LogFormat {
         match raw.text()? {
             "human" => Ok(Self::Human),
             "json" => Ok(Self::Json),
-            other => Err(format!("\"human\" or \"json\" is expected, not \"{other}\"")),
+            other => Err(format!("expected \"human\" or \"json\", not \"{other}\"")),
         }
     }
     fn show(&self) -> String {

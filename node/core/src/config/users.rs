@@ -64,9 +64,9 @@ impl fmt::Debug for User {
 impl Setting for User {
     fn read(raw: &Raw) -> Result<Self, String> {
         let text = String::read(raw)?;
-        let (name, password) = text.split_once(':').ok_or("name:password is expected of each user")?;
+        let (name, password) = text.split_once(':').ok_or("each user must have the form name:password")?;
         if name.is_empty() || password.is_empty() {
-            return Err("neither the name nor the password of a user may be empty".to_owned());
+            return Err("a user's name and password must not be empty".to_owned());
         }
         Ok(Self { name: name.to_owned(), password: Secret::new(password) })
     }

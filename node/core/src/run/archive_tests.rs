@@ -220,7 +220,7 @@ async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop(
 
     let status = scene.now().await;
     assert!(status.is_stale && status.age_ms.is_none(), "{status:?}");
-    assert!(status.error.unwrap().contains("gave no answer in 30 seconds"));
+    assert!(status.error.unwrap().contains("did not respond within 30 seconds"));
 
     sleep(2 * EVERY).await;
     assert!(scene.status().await.copying.is_some());
@@ -243,7 +243,7 @@ async fn only_time_that_has_passed_prunes_and_a_place_that_forbids_it_still_gets
     sleep(KEEP + EVERY).await;
     let status = scene.change(3).await;
     assert_eq!((status.error, status.is_stale), (None, false));
-    assert_eq!(status.warnings, ["old points are not deleted: AccessDenied"]);
+    assert_eq!(status.warnings, ["cannot delete old recovery points: AccessDenied"]);
 
     scene.world.faults.lock().forbids_deleting = false;
     sleep(2 * EVERY).await;

@@ -113,7 +113,7 @@ async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>) {
         directory.retire(now.retired.clone());
         directory.learn(now.nodes.values().filter_map(|node| member(node)));
         if let Err(error) = bootstrap.raise_storage(now.feature(STORAGE_VERSION)) {
-            tracing::error!(%error, "the data folder does not say yet that older builds cannot read it");
+            tracing::error!(%error, "cannot record the new storage.version in the data directory");
         }
 
         if image.changed().await.is_err() {

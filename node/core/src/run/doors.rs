@@ -107,7 +107,7 @@ async fn bind_kafka(
     let mut sockets = vec![KafkaSocket { socket: first, extra: None }];
     for extra in extras {
         let (socket, bound_to) = bind_one(net, "kafka clients (listeners.kafka_extra)", extra.listener.bind).await?;
-        tracing::info!(name = %extra.name, address = %bound_to, "an extra Kafka listener is bound");
+        tracing::info!(name = %extra.name, address = %bound_to, "opened an extra Kafka listener");
         extra.listener.bind = bound_to;
         sockets.push(KafkaSocket { socket, extra: Some(Arc::new(extra.clone())) });
     }

@@ -40,7 +40,7 @@ pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Sto
 async fn store_failure(parts: &Parts) -> Error {
     let mut closed = parts.closed.clone();
     let why = closed.wait_for(Option::is_some).await.ok().and_then(|why| why.as_ref().map(ToString::to_string));
-    Error::StoreFailed(why.unwrap_or_else(|| "its committer ended".to_owned()))
+    Error::StoreFailed(why.unwrap_or_else(|| "the commit thread exited".to_owned()))
 }
 
 async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<(), Error> {
@@ -52,7 +52,7 @@ async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<
     tokio::spawn(tasks.endless("compaction", until(stop.clone(), rooms.log.clone().compact())));
 
     let started = Tree::start(context.clone(), roster.start(), rooms.config().storage.retention_check).await;
-    let started = started.map_err(|error| Error::Internal(format!("the controller's replica: {error}")))?;
+    let started = started.map_err(|error| Error::Internal(format!("cannot start the controller replica: {error}")))?;
     *tree.lock().await = Some(started);
 
     register(parts, &roster).await;
@@ -71,7 +71,7 @@ async fn register(parts: &Parts, roster: &Roster) {
     let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
     while founders > 0 && rooms.image().cluster_id.is_empty() {
         if let Err(error) = rooms.cluster.control(Permit::node(found.clone())).await {
-            tracing::debug!(%error, "the cluster has no name yet");
+            tracing::debug!(%error, "cannot set the cluster id yet; retrying");
             sleep(REGISTER_RETRY).await;
         }
     }
@@ -84,7 +84,7 @@ async fn register(parts: &Parts, roster: &Roster) {
         sleep(REGISTER_RETRY).await;
     };
     if let Outcome::Node(Err(refusal)) = reply.outcome {
-        tracing::error!(%refusal, "the controller does not register this node");
+        tracing::error!(%refusal, "the controller rejected this node's registration");
         membership.send_replace(Membership::Refused(refusal.to_string()));
         return;
     }
@@ -94,10 +94,11 @@ async fn register(parts: &Parts, roster: &Roster) {
         rooms.peers.first_heartbeat(Duration::ZERO).await;
     }
 
-    tracing::info!(cluster = roster.cluster, "this node is a member");
+    tracing::info!(cluster = roster.cluster, "this node is a member of the cluster");
     if rooms.config().seeds.is_empty() && rooms.image().nodes.len() > 1 {
         tracing::warn!(
-            "no `seeds` are configured: if it lost its data folder, this node would found a cluster of its own"
+            "no `seeds` are configured: if this node loses its data directory, it will bootstrap a separate cluster \
+             instead of rejoining this one"
         );
     }
     membership.send_replace(Membership::Member);

@@ -29,7 +29,7 @@ impl Files {
     pub fn raise() -> Self {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
         if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-            tracing::warn!(%error, ?maximum, "the limit of open files cannot be raised");
+            tracing::warn!(%error, ?maximum, "cannot raise the open file limit");
         }
         Self::allowed()
     }

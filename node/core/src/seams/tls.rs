@@ -49,28 +49,31 @@ pub enum Error {
     #[error("{0}")]
     Broken(String),
     #[error(
-        "{0} holds no certificate in PEM: convert DER with `openssl x509 -inform DER -in {0} -out new.pem`, and \
-         PKCS #12 with `openssl pkcs12 -in {0} -noenc -out new.pem`"
+        "{0} contains no certificate in PEM format: convert DER with `openssl x509 -inform DER -in {0} -out \
+         new.pem`, and PKCS #12 with `openssl pkcs12 -in {0} -noenc -out new.pem`"
     )]
     NoCertificate(String),
-    #[error("{0} holds no private key in PEM: convert DER with `openssl pkey -inform DER -in {0} -out new.key`")]
+    #[error(
+        "{0} contains no private key in PEM format: convert DER with `openssl pkey -inform DER -in {0} -out new.key`"
+    )]
     NoKey(String),
     #[error("the key in {0} is encrypted: remove its passphrase with `openssl pkey -in {0} -out new.key`")]
     EncryptedKey(String),
     #[error(
-        "the key in {0} is damaged or of a kind that is not supported, such as P-521. Keys of P-256, P-384, Ed25519 \
-         and RSA with 2048 to 4096 bits work: make one with {command}, and get a certificate for it",
+        "the key in {0} is damaged or of a type that is not supported, such as P-521. The supported types are \
+         P-256, P-384, Ed25519 and RSA with 2048 to 4096 bits: generate a key with {command}, and get a certificate \
+         for it",
         command = NEW_KEY
     )]
     UnsupportedKey(String),
     #[error(
-        "the key in {key} belongs to no certificate in {chain}: name the key for which \
-         `openssl pkey -in {key} -pubout` prints the same as `openssl x509 -in {chain} -noout -pubkey`"
+        "the key in {key} does not match any certificate in {chain}: with the correct key, `openssl pkey -in {key} \
+         -pubout` prints the same as `openssl x509 -in {chain} -noout -pubkey`"
     )]
     OtherKey { chain: String, key: String },
     #[error("the certificate cannot be used: {0}")]
     Unusable(String),
-    #[error("this build has no TLS")]
+    #[error("this build does not support TLS")]
     NotBuilt,
 }
 

@@ -67,9 +67,9 @@ pub fn set(logger: &'static str, level: Option<LevelFilter>) {
     }
     // No client may silence the record of what clients do.
     directives += &format!(",{AUDIT}={}", level_of(AUDIT, &levels.configured));
-    tracing::info!(filter = directives, "a client changes the log levels");
+    tracing::info!(filter = directives, "changing the log levels at a client's request");
     if let Err(error) = levels.filter.reload(EnvFilter::new(directives)) {
-        tracing::warn!(%error, "the log levels stay as they were");
+        tracing::warn!(%error, "cannot change the log levels");
     }
 }
 

@@ -49,7 +49,8 @@ impl Findings<'_> {
         self.expect((1..=5).contains(&expect), "bootstrap_expect", || "must be between 1 and 5".to_owned());
         self.expect(expect <= 1 || seeds + 1 >= expect, "bootstrap_expect", || {
             format!(
-                "{expect} founders are expected, but seeds names only {seeds}; list the peer address of every founder"
+                "the cluster has {expect} initial nodes, but seeds lists only {seeds}; list the peer address of \
+                 every initial node"
             )
         });
         for seed in &config.seeds {
@@ -74,9 +75,12 @@ impl Findings<'_> {
         ] {
             let is_none = secret.is_empty() || (key.ends_with("accepted") && secret.bytes() == Secret::NONE.as_bytes());
             self.expect(is_none || secret.bytes().len() >= Secret::BYTES_MIN, key, || {
-                format!("must have {} bytes or more, for example from `openssl rand -hex 32`", Secret::BYTES_MIN)
+                format!(
+                    "must be at least {} bytes long; generate a value with `openssl rand -hex 32`",
+                    Secret::BYTES_MIN
+                )
             });
-            self.expect(secret.is_empty() || file.is_none(), key, || format!("set this or {key}_file, not both"));
+            self.expect(secret.is_empty() || file.is_none(), key, || format!("cannot be set together with {key}_file"));
         }
 
         let is_unlocked = settings.node.insecure || raft.secret_accepted.bytes() == Secret::NONE.as_bytes();
@@ -86,15 +90,15 @@ impl Findings<'_> {
 
         let has_certificate = security.certificate.is_some();
         let has_key = security.key.is_some();
-        self.expect(has_key || !has_certificate, "tls.certificate", || "tls.key must name its key".to_owned());
-        self.expect(has_certificate || !has_key, "tls.key", || "tls.certificate must name its certificate".to_owned());
+        self.expect(has_key || !has_certificate, "tls.certificate", || "tls.key must also be set".to_owned());
+        self.expect(has_certificate || !has_key, "tls.key", || "tls.certificate must also be set".to_owned());
         for name in &security.names {
             self.expect(is_host(name) && name.is_ascii(), "tls.names", || no_host(name));
         }
         self.expect(!security.handshake_timeout.is_zero(), "tls.handshake_timeout", || "must be above 0s".to_owned());
         let lifetime = security.login_lifetime;
         self.expect(lifetime.is_zero() || lifetime >= Duration::from_secs(1), "login.lifetime", || {
-            "must be 1s or more, or 0s for never".to_owned()
+            "must be 1s or more, or 0s to disable reauthentication".to_owned()
         });
     }
 
@@ -125,16 +129,16 @@ impl Findings<'_> {
             };
             self.expect(config.insecure || known || address.ip().is_loopback(), key, || {
                 let (who, hint) = match key {
-                    "listeners.peer" => ("nothing authenticates nodes", "set cluster.secret, "),
-                    "listeners.amqp" => ("there is only guest", "set amqp.users, "),
-                    _ => ("clients need no login until the cluster requires one", "set secure = true, "),
+                    "listeners.peer" => ("nodes are not authenticated", "set cluster.secret, "),
+                    "listeners.amqp" => ("only the default user guest exists", "set amqp.users, "),
+                    _ => ("client authentication is disabled by default", "set secure = true, "),
                 };
                 format!("{address} is reachable from other machines and {who}; {hint}{REFUSED_HINT}")
             });
             let clashes = |other: SocketAddr| other == address || (key == EXTRA && overlap(other, address));
             let twin = all[..i].iter().find(|(_, _, other, _)| clashes(*other) && address.port() != 0);
             self.expect(twin.is_none(), key, || {
-                format!("{address} is already taken by {}", twin.map_or("another listener", |twin| twin.0))
+                format!("{address} is already used by {}", twin.map_or("another listener", |twin| twin.0))
             });
             let advertised = advertise.as_deref().map(str::parse::<HostPort>);
             let bad = advertised.and_then(Result::err);
@@ -152,7 +156,7 @@ impl Findings<'_> {
         let settings = &self.loaded.settings;
         let KafkaExtra { bind, advertise } = &settings.kafka_extra;
         self.expect(bind.len() <= EXTRA_LISTENERS_MAX, EXTRA, || {
-            format!("a node can have {EXTRA_LISTENERS_MAX} extra listeners, not {}", bind.len())
+            format!("a node can have at most {EXTRA_LISTENERS_MAX} extra listeners, not {}", bind.len())
         });
         self.names_differ(EXTRA, bind);
         self.names_differ(ADVERTISE_EXTRA, advertise);
@@ -164,7 +168,7 @@ impl Findings<'_> {
             });
             let Some(address) = address else { continue };
             self.expect(is_dialable(&address.host), ADVERTISE_EXTRA, || {
-                format!("clients cannot connect to {address}; give \"{name}\" the host by which they reach this node")
+                format!("clients cannot connect to {address}; set \"{name}\" to a host that clients can reach")
             });
             self.expect(!taken.contains(&address.to_string()), ADVERTISE_EXTRA, || {
                 format!("{address} is advertised for two listeners; give \"{name}\" an address of its own")
@@ -176,7 +180,7 @@ impl Findings<'_> {
     fn names_differ<T>(&mut self, key: &str, list: &[Named<T>]) {
         for (i, Named { name, .. }) in list.iter().enumerate() {
             let is_first = list[..i].iter().all(|earlier| earlier.name != *name);
-            self.expect(is_first, key, || format!("the name \"{name}\" is there twice"));
+            self.expect(is_first, key, || format!("the listener name \"{name}\" is used twice"));
         }
     }
 
@@ -216,9 +220,9 @@ impl Findings<'_> {
             format!("must be at least three times raft.node_heartbeat ({})", show_duration(raft.node_heartbeat))
         });
         let quiesce = raft.quiesce_after.is_zero() || raft.quiesce_after >= Duration::from_millis(100);
-        self.expect(quiesce, "raft.quiesce_after", || "must be 100ms or more, or 0s for never".to_owned());
+        self.expect(quiesce, "raft.quiesce_after", || "must be 100ms or more, or 0s to disable".to_owned());
         self.expect(raft.replica_lag_max >= Duration::from_secs(2), "raft.replica_lag_max", || {
-            "must be 2s or more: replicas are looked at once a second".to_owned()
+            "must be 2s or more, because replica lag is checked once per second".to_owned()
         });
     }
 }
@@ -241,5 +245,5 @@ fn is_host(name: &str) -> bool {
 }
 
 fn no_host(name: &str) -> String {
-    format!("\"{name}\" is no name of a host: leave out scheme and port")
+    format!("\"{name}\" is not a valid host name: omit the scheme and the port")
 }

@@ -48,15 +48,15 @@ fn all_problems_are_reported_at_once_each_with_its_source() {
     let expected = "12 problems in the configuration
   node.toml:2: unknown setting \"node_idd\"; did you mean \"node_id\"?
   node.toml:3: unknown setting \"seed\"; did you mean \"seeds\"?
-  node.toml:6: listeners.peer: an address such as \"127.0.0.1:9092\" is expected, not \"here\"
-  node.toml:9: limits.request_bytes_max: a size such as \"64 MiB\" is expected, not \"8 elephants\"
-  node.toml:10: limits.connections_max: a whole number of 0 or more is expected, not \"few\"
-  node.toml:13: unknown setting \"what\"; `flotilla server --print-config` lists all
+  node.toml:6: listeners.peer: expected an address such as \"127.0.0.1:9092\", not \"here\"
+  node.toml:9: limits.request_bytes_max: expected a size such as \"64 MiB\", not \"8 elephants\"
+  node.toml:10: limits.connections_max: expected a whole number of 0 or more, not \"few\"
+  node.toml:13: unknown setting \"what\"; `flotilla server --print-config` lists all settings
   $FLOTILLA__LISTENERS__KAFKKA: unknown setting \"listeners.kafkka\"; did you mean \"listeners.kafka\"?
-  --bootstrap-expect: bootstrap_expect: a whole number of 0 or more is expected, not \"three\"
-  --set auto_create.enabled: KEY=VALUE is expected
+  --bootstrap-expect: bootstrap_expect: expected a whole number of 0 or more, not \"three\"
+  --set auto_create.enabled: expected KEY=VALUE
   node.toml:1: node_id: must be 1 or more
-  node.toml:5: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
+  node.toml:5: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and client authentication is disabled by default; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
   node.toml:12: raft.node_dead_after: must be at least three times raft.node_heartbeat (100ms)";
     let problems = load(&sources).expect_err("must be refused");
     assert_eq!(problems.to_string(), expected);
@@ -67,13 +67,13 @@ fn all_problems_are_reported_at_once_each_with_its_source() {
 fn a_secret_opens_the_peer_port_to_other_machines_and_is_never_printed() {
     let public = "listeners.peer = \"10.0.0.1:9740\"\n";
     let refused = load(&with_file(public)).expect_err("nothing authenticates nodes");
-    assert!(refused.to_string().contains("nothing authenticates nodes; set cluster.secret"), "{refused}");
+    assert!(refused.to_string().contains("nodes are not authenticated; set cluster.secret"), "{refused}");
     let with_secret = |secret: &str| with_file(&format!("{public}cluster.secret = \"{secret}\"\n"));
     let loaded = load(&with_secret("swordfish swordfish")).expect("nodes know each other");
     assert_eq!(loaded.settings.node.raft.secret.bytes(), b"swordfish swordfish");
     let mut sources = with_secret("swordfish");
     let short = load(&sources).expect_err("too short").to_string();
-    assert!(short.contains("node.toml:2: cluster.secret: must have 16 bytes or more"), "{short}");
+    assert!(short.contains("node.toml:2: cluster.secret: must be at least 16 bytes long"), "{short}");
     sources.assignments = vec!["cluster.secret=swordfish swordfish 2".to_owned()];
     let loaded = load(&sources).expect("the flag wins");
     assert!(![loaded.print(), format!("{:?}", loaded.settings), short].concat().contains("swordfish"));
@@ -97,17 +97,17 @@ fn a_wrong_extra_kafka_listener_is_refused_in_words() {
     let eleven: Vec<String> = (1..=11).map(|port| format!("n{port}://127.0.0.1:{port}")).collect();
     let eleven = eleven.join(",");
     for (bind, advertise, words) in [
-        ("127.0.0.1:1", "", "\"name://host:port\" is expected"),
+        ("127.0.0.1:1", "", "expected \"name://host:port\""),
         ("a b://127.0.0.1:1", "", "must have 1 to 32 letters"),
-        ("SASL_SSL://127.0.0.1:1", "", "turns on neither TLS nor logins"),
+        ("SASL_SSL://127.0.0.1:1", "", "must not be a security protocol"),
         ("a://:1", "", "an address such as"),
-        ("a://127.0.0.1:1,A://127.0.0.1:2", "", "the name \"a\" is there twice"),
+        ("a://127.0.0.1:1,A://127.0.0.1:2", "", "the listener name \"a\" is used twice"),
         ("a://10.0.0.1:1", "", "10.0.0.1:1 is reachable from other machines"),
-        ("a://0.0.0.0:9092", "", "already taken by listeners.kafka"),
-        ("a://127.0.0.1:1,b://127.0.0.1:1", "", "already taken by listeners.kafka_extra"),
+        ("a://0.0.0.0:9092", "", "already used by listeners.kafka"),
+        ("a://127.0.0.1:1,b://127.0.0.1:1", "", "already used by listeners.kafka_extra"),
         (eleven.as_str(), "", "10 extra listeners, not 11"),
         ("a://127.0.0.1:1", "b://h:1", "has no listener \"b\""),
-        ("a://127.0.0.1:1", "a://h", "\"host:port\" is expected"),
+        ("a://127.0.0.1:1", "a://h", "expected \"host:port\""),
         ("a://127.0.0.1:1", "a://0.0.0.0:1", "clients cannot connect to 0.0.0.0:1"),
         ("a://127.0.0.1:1,b://127.0.0.1:2", "a://h:1,b://h:1", "advertised for two listeners"),
     ] {
@@ -129,7 +129,7 @@ fn three_founders_need_three_addresses() {
     let problems = load(&with_file("bootstrap_expect = 3\nseeds = [\"a:1\"]\n")).expect_err("must be refused");
     assert_eq!(
         problems.to_string(),
-        "1 problem in the configuration\n  node.toml:1: bootstrap_expect: 3 founders are expected, but seeds names only 1; list the peer address of every founder"
+        "1 problem in the configuration\n  node.toml:1: bootstrap_expect: the cluster has 3 initial nodes, but seeds lists only 1; list the peer address of every initial node"
     );
 }
 

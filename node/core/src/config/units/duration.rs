@@ -16,10 +16,10 @@ const UNITS: [(&str, &str, u128); 5] = [
 
 /// Reads `250ms`, `5s`, `1h30m`, `1.5h`, `7 days`, `2w`, `PT5M`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let expected = || format!("a duration such as \"5s\" or \"250ms\" is expected, not \"{text}\"");
+    let expected = || format!("expected a duration such as \"5s\" or \"250ms\", not \"{text}\"");
     let plain = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
     if text.trim_end().ends_with('M') && !plain.starts_with('p') {
-        return Err(format!("\"{text}\" may be minutes or months: write min for minutes, or days such as 30d"));
+        return Err(format!("\"{text}\" could mean minutes or months: write min for minutes, or days such as 30d"));
     }
     // jiff would read a time of day as a duration, and "1,500s" as one and a half seconds.
     if plain.replace(", ", " ").contains([':', ',']) {

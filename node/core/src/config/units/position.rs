@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::time::{backwards, parse_time};
 
-const EXPECTED: &str = "earliest, latest, an offset, -5 for the last five records, a time ago such as 2h, \
-    or a time such as 2026-01-31, 2026-01-31T12:00:00+01:00 or @ and ms since 1970 is expected";
+const EXPECTED: &str = "expected earliest, latest, an offset, -5 for the last five records, a time ago such as 2h, \
+    or a time such as 2026-01-31, 2026-01-31T12:00:00+01:00 or @ followed by Unix time in milliseconds";
 
 // This type travels between nodes, so its variants keep their order.
 /// A position in a log.
@@ -63,13 +63,17 @@ impl Whence {
     pub fn in_queue(self) -> Result<SeekTo, &'static str> {
         match self {
             Self::At(position) => Ok(position),
-            Self::Last(_) => Err("a queue does not count from its end: give an offset, or a time such as 5m"),
+            Self::Last(_) => {
+                Err("negative offsets are not supported for a queue: specify an absolute offset, or a time such as 5m")
+            }
         }
     }
 
     /// The position for a named cursor, whose log may have removed records.
     pub fn in_cursor(self) -> Result<SeekTo, &'static str> {
-        self.in_queue().map_err(|_| "a cursor does not count from its end: give an offset, or a time such as 5m")
+        self.in_queue().map_err(
+            |_| "negative offsets are not supported for a cursor: specify an absolute offset, or a time such as 5m",
+        )
     }
 
     /// Refuses an offset beyond `end`, the highest end among the logs of the topic or queue `name`.

@@ -33,7 +33,9 @@ pub fn since_1970(number: i64) -> Result<i64, String> {
     let ms = if SECONDS.contains(&number) { number * 1_000 } else { number };
     match Timestamp::from_millisecond(ms) {
         Ok(_) => Ok(ms),
-        Err(_) => Err(format!("@{number} is too long: seconds since 1970 have 10 digits, milliseconds 13")),
+        Err(_) => {
+            Err(format!("@{number} is too long: a Unix timestamp has 10 digits in seconds, or 13 in milliseconds"))
+        }
     }
 }
 
@@ -49,12 +51,13 @@ fn calendar(text: &str, expected: &str) -> Result<Timestamp, String> {
         None => pieces.to_time_zone().map_err(|error| error.to_string())?,
     };
     let zone = match (own_zone, zone_word) {
-        (Some(_), Some(_)) => return Err(format!("\"{text}\" has two time zones: give one")),
+        (Some(_), Some(_)) => return Err(format!("\"{text}\" has two time zones: specify only one")),
         (None, Some(word)) => zone(word)?,
         (own_zone, None) => own_zone.unwrap_or(TimeZone::UTC),
     };
     let on_the_clock = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-    let not_once = |_| format!("clocks in that zone show {moment} twice or never: give an offset such as +01:00");
+    let not_once =
+        |_| format!("{moment} is ambiguous or does not exist in that time zone: specify a UTC offset such as +01:00");
     zone.to_ambiguous_timestamp(on_the_clock).unambiguous().map_err(not_once)
 }
 
@@ -66,5 +69,5 @@ fn zone(word: &str) -> Result<TimeZone, String> {
         _ if word.starts_with(['+', '-']) || word.contains('/') => DateTimeParser::new().parse_time_zone(word).ok(),
         _ => None,
     };
-    zone.ok_or_else(|| format!("a time zone such as UTC, local, +01:00 or Europe/Berlin is expected, not \"{word}\""))
+    zone.ok_or_else(|| format!("expected a time zone such as UTC, local, +01:00 or Europe/Berlin, not \"{word}\""))
 }

@@ -35,7 +35,7 @@ impl Client {
     /// # Errors
     /// `InvalidData` if the certificate is refused, or the connection's error.
     pub async fn connect(&self, plain: Stream, address: &str) -> io::Result<Stream> {
-        self.connect_to("the node, in its file tls.certificate,", plain, address).await
+        self.connect_to("the node (tls.certificate)", plain, address).await
     }
 
     /// Like [`Self::connect`], to a server that errors call `peer`.

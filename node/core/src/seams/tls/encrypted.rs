@@ -56,11 +56,11 @@ pub fn ca_warnings(ca: &Pem) -> Vec<String> {
         let why = match RootCertStore::empty().add(CertificateDer::from(der.as_slice())) {
             Err(error) => format!("is malformed ({error}): `openssl x509 -text -noout` shows its fields"),
             Ok(()) if certificate.has_p521_key() => {
-                format!("has a key of P-521, which is not supported: make a CA with a key from {NEW_KEY}")
+                format!("has a P-521 key, which is not supported: create a CA with a key from {NEW_KEY}")
             }
             Ok(()) => continue,
         };
-        warnings.push(format!("certificate {number} of {} is left out, since it {why}", ca.name));
+        warnings.push(format!("certificate {number} of {} is ignored because it {why}", ca.name));
     }
     warnings
 }

@@ -10,7 +10,7 @@ use wire::tls::Certificate;
 
 use super::Error;
 
-const COPY_AGAIN: &str = "copy it again; `openssl x509 -in ORIGINAL` prints a whole certificate";
+const COPY_AGAIN: &str = "copy the block again; `openssl x509 -in ORIGINAL` prints the complete certificate";
 /// The ends of the labels of blocks that tools put beside certificates and keys.
 const UNRELATED: [&str; 4] = ["PARAMETERS", "PUBLIC KEY", "REQUEST", "CRL"];
 
@@ -53,7 +53,7 @@ impl Pem {
             }
         }
         if let Some(block) = open {
-            pem.skip(block.line, &format!("has no line END: {COPY_AGAIN}"));
+            pem.skip(block.line, &format!("has no END line: {COPY_AGAIN}"));
         }
         pem
     }
@@ -62,7 +62,7 @@ impl Pem {
     fn take_line(&mut self, open: Option<Block>, number: usize, line: &str) -> Option<Block> {
         if let Some(label) = line.strip_prefix("-----BEGIN ") {
             if let Some(block) = open {
-                self.skip(block.line, &format!("has no line END: {COPY_AGAIN}"));
+                self.skip(block.line, &format!("has no END line: {COPY_AGAIN}"));
             }
             let label = label.trim_end_matches(['-', ' ']).to_owned();
             return Some(Block { line: number, label, body: String::new() });
@@ -75,7 +75,7 @@ impl Pem {
                 return Some(block);
             }
             None if line.contains("END CERTIFICATE") && !line.starts_with('#') => {
-                self.skip(number, &format!("has no line BEGIN: {COPY_AGAIN}"));
+                self.skip(number, &format!("has no BEGIN line: {COPY_AGAIN}"));
             }
             None => {}
         }
@@ -87,7 +87,7 @@ impl Pem {
         match block.label.as_str() {
             "CERTIFICATE" | "X509 CERTIFICATE" => match der {
                 Ok(der) if Certificate::read(&der).is_some() => self.certificates.push(der),
-                _ => self.skip(block.line, &format!("is no whole certificate: {COPY_AGAIN}")),
+                _ => self.skip(block.line, &format!("is not a complete certificate: {COPY_AGAIN}")),
             },
             label if label == "ENCRYPTED PRIVATE KEY" || block.body.starts_with("Proc-Type:4,ENCRYPTED") => {
                 self.has_encrypted_key = true;
@@ -95,7 +95,10 @@ impl Pem {
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => match der {
                 Ok(der) => self.key = self.key.take().or(Some(der)),
                 Err(_) => {
-                    self.skip(block.line, "is no whole key: copy it again; `openssl pkey -in ORIGINAL` prints one");
+                    self.skip(
+                        block.line,
+                        "is not a complete key: copy the block again; `openssl pkey -in ORIGINAL` prints the key",
+                    );
                 }
             },
             "PKCS7" => {
@@ -109,7 +112,7 @@ impl Pem {
     }
 
     fn skip(&mut self, line: usize, why: &str) {
-        self.skipped.push(format!("{}, line {line}: a block is left out that {why}", self.name));
+        self.skipped.push(format!("{}, line {line}: ignored a PEM block that {why}", self.name));
     }
 
     /// At least one certificate, in DER.

@@ -102,13 +102,13 @@ fn a_key_that_cannot_be_used_is_named_with_its_cause() {
     let with_certificate = |key: &str| format!("{key}{}", certificate());
     for (text, cause) in [
         (of_p521.clone(), "such as P-521"),
-        (with_certificate(&other), "belongs to no certificate"),
+        (with_certificate(&other), "does not match any certificate"),
         (with_certificate(&openssl("pkey -aes256 -passout pass:word", &other)), "is encrypted"),
         (with_certificate(&openssl("pkey -traditional -aes256 -passout pass:word", &other)), "is encrypted"),
-        (certificate(), "holds no private key"),
+        (certificate(), "contains no private key"),
     ] {
         let said = identity(&text).err().unwrap();
         assert!([cause, "a.pem", "`openssl "].iter().all(|part| said.contains(part)), "{said}");
     }
-    assert!(ca_warnings(&parse(&of_p521)).concat().contains("certificate 1 of a.pem is left out"));
+    assert!(ca_warnings(&parse(&of_p521)).concat().contains("certificate 1 of a.pem is ignored"));
 }
