@@ -169,14 +169,23 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let before = self::mode(address).await?;
             let changed = post(address, "/v1/acls/mode", &json!({ "mode": mode, "force": force })).await?.json()?;
             let words = match mode.as_str() {
-                "closed" => "the cluster refuses what no rule allows; `flotilla acl mode watch` undoes that",
-                "watch" => "the cluster serves what no rule allows; `flotilla acl missing` lists it",
-                _ => "no rule is in force",
+                "closed" => {
+                    "authorization is enabled: requests that no ACL or grant allows are denied; to undo this, run \
+                     `flotilla acl mode watch`"
+                }
+                "watch" => {
+                    "watch mode: requests that no ACL or grant allows are still served; `flotilla acl \
+                     missing` lists them"
+                }
+                _ => "authorization is disabled: ACLs and grants are not enforced",
             };
             say(format, &changed, words)?;
             warn_if_lenient(address).await;
             if before == Authorization::Open && mode == "closed" {
-                note("nothing was watched before: `flotilla acl missing` lists what is refused from now on");
+                note(
+                    "the cluster was not in watch mode, so clients may lack permissions; `flotilla acl missing` \
+                     lists the requests that are denied from now on",
+                );
             }
         }
     }
@@ -237,7 +246,7 @@ async fn add(address: &str, format: Format, rule: &Rule, deny: bool) -> anyhow::
         absent::vhost(address, vhost).await;
     }
     if deny && !is_closed {
-        warn("nothing is refused until `flotilla acl mode closed`");
+        warn("this ACL has no effect until you enable authorization with `flotilla acl mode closed`");
     }
     Ok(())
 }
@@ -304,7 +313,7 @@ async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Resul
         format!("{}: {why}\n{command}", if *allowed { "allowed" } else { "refused" })
     })?;
     if !is_closed(address).await? {
-        note("the cluster is not closed, so it refuses nothing yet");
+        note("authorization is not enabled, so ACLs and grants are not enforced yet");
     }
     warn_if_lenient(address).await;
     Ok(if decision.allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -318,8 +327,8 @@ async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
     response.lacks.iter().for_each(warn);
     warn_if_lenient(address).await;
     match mode(address).await? {
-        Authorization::Open => note("an open cluster does not note what users ask for: run `flotilla acl mode watch`"),
-        _ if missing.is_empty() && response.lacks.is_none() => note("the rules allow all that clients have asked for"),
+        Authorization::Open => note("missing permissions are not recorded in open mode: run `flotilla acl mode watch`"),
+        _ if missing.is_empty() && response.lacks.is_none() => note("no client is missing a permission"),
         _ => {}
     }
     Ok(())
@@ -338,9 +347,9 @@ fn script(missing: &[MissingRight]) -> String {
         let action = only(action, if command.is_some() { " '._-/@:*#>" } else { " '._-/@:*#" });
         let why = one_line(why);
         let comments = by_command.entry((user, command)).or_default();
-        *comments += &format!("# {} from {address} asks to {action}: {why}\n", only(user, " ._-/@:=,"));
+        *comments += &format!("# {} from {address} tried to {action}: {why}\n", only(user, " ._-/@:=,"));
         if *served {
-            *comments += "# This is served until the cluster is strict.\n";
+            *comments += "# This request is allowed until authorization is strict.\n";
         }
         if let Some(warning) = warning {
             *comments += &format!("# Warning: {}.\n", one_line(warning));
@@ -348,7 +357,7 @@ fn script(missing: &[MissingRight]) -> String {
     }
     let lines = |((_, command), comments): ((_, &Option<String>), String)| match command {
         Some(command) => format!("{comments}{command}\n"),
-        None => format!("{comments}# No command is offered for this.\n"),
+        None => format!("{comments}# There is no suggested command for this request.\n"),
     };
     by_command.into_iter().map(lines).collect()
 }
@@ -365,8 +374,8 @@ mod tests {
         });
         assert_eq!(
             script(&[serde_json::from_value(entry).unwrap()]),
-            "# a?b?c?d?e from 10.0.0.1 asks to a?b?c?d?e: a?b?c?d?e\n\
-             # Warning: a?b?c?d?e.\n# No command is offered for this.\n"
+            "# a?b?c?d?e from 10.0.0.1 tried to a?b?c?d?e: a?b?c?d?e\n\
+             # Warning: a?b?c?d?e.\n# There is no suggested command for this request.\n"
         );
     }
 }

@@ -122,9 +122,11 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let [every_ms, keep_ms] = [every, keep].map(|given| given.map(|given| given.as_millis() as u64));
             let schedule = json!({ "every_ms": every_ms, "keep_ms": keep_ms });
             let status: ArchiveStatus = known(http::put(address, ROUTE, &schedule).await?)?.json()?;
-            output::note("`flotilla archive now` waits for a point");
+            output::note("run `flotilla archive now` to create a recovery point and wait for it");
             if status.is_encrypted == Some(true) {
-                output::note("keep a copy of the key away from the cluster: without it, nothing returns");
+                output::note(
+                    "store a copy of the encryption key outside the cluster: you cannot restore without the key",
+                );
             }
             status
         }
@@ -135,7 +137,10 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
 
 /// A node of an older build would list all its routes.
 fn known(response: Response) -> anyhow::Result<Response> {
-    ensure!(response.status != 404, "this node's version has no archive: upgrade it, or use `flotilla backup`");
+    ensure!(
+        response.status != 404,
+        "this node's version does not support the archive: upgrade the node, or use `flotilla backup`"
+    );
     Ok(response)
 }
 
@@ -150,12 +155,18 @@ fn show(format: Format, status: &ArchiveStatus) -> anyhow::Result<()> {
 async fn now(address: &str, format: Format) -> anyhow::Result<ExitCode> {
     let status = await_round(address).await?;
     if let Some(error) = &status.error {
-        bail!("no point was stored: {error}\nthe archiver keeps trying; `flotilla archive status` shows how it fares");
+        bail!(
+            "no recovery point was stored: {error}\nthe archiver keeps retrying; check its progress with \
+             `flotilla archive status`"
+        );
     }
 
     show(format, &status)?;
     if status.last_point.is_some_and(|point| point.is_partial) {
-        output::warn("the point is partial: mend what `flotilla cluster health` names, and run this again");
+        output::warn(
+            "the recovery point is partial: fix the problems that `flotilla cluster health` reports, and \
+             run this command again",
+        );
         return Ok(ExitCode::from(PARTIAL));
     }
     Ok(ExitCode::SUCCESS)
@@ -169,7 +180,10 @@ async fn await_round(address: &str) -> anyhow::Result<ArchiveStatus> {
     loop {
         sleep((bar.elapsed() / 10).clamp(POLL_MIN, POLL_MAX)).await;
         let asked = async { http::get(address, ROUTE).await?.json::<ArchiveStatus>() };
-        let status = asked.await.context("the point may still come; run this again, with all nodes in --admin")?;
+        let status = asked.await.context(
+            "cannot read the archive status, but the recovery point may still be stored; run this command again \
+             with all nodes in --admin",
+        )?;
         match status.state_of(ticket) {
             RoundState::Ended => return Ok(status),
             RoundState::Lost => ticket = ask().await?,

@@ -20,7 +20,7 @@ use survey::AdminPorts;
 
 /// The exit code of a backup that lacks something.
 pub const PARTIAL: u8 = 3;
-const PARTIAL_HINT: &str = "--partial backs up all that can be had, and names what it leaves out";
+const PARTIAL_HINT: &str = "use --partial to skip the unavailable partitions and list them";
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -54,7 +54,10 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         output::pairs(&lines)
     })?;
     if manifest.lacks_security {
-        output::warn("the backup lacks the users, the CA and the switches: an administrator's --user includes them");
+        output::warn(
+            "the backup does not include the users, the CA and the security settings: to include them, \
+             authenticate as an administrator with --user",
+        );
     }
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) })
 }
@@ -99,12 +102,12 @@ fn show(event: CopyEvent, bar: &mut Option<ProgressBar>) {
         (CopyEvent::Began { bytes }, _) => *bar = terminal::bytes_bar("copying", bytes).ok(),
         (CopyEvent::Advanced { bytes }, Some(shown)) => shown.inc(bytes),
         (CopyEvent::Deleted { name }, Some(shown)) => {
-            shown.suspend(|| output::warn(format!("{name} was deleted meanwhile; its topic is left out")));
+            shown.suspend(|| output::warn(format!("{name} was deleted during the backup; its topic is omitted")));
         }
         (CopyEvent::BeginsAgain(words), Some(shown)) => {
             shown.finish_and_clear();
             *bar = None;
-            output::note(format!("beginning again: {words}"));
+            output::note(format!("restarting the backup: {words}"));
         }
         (_, None) => {}
     }

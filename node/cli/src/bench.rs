@@ -161,7 +161,7 @@ async fn settled(client: &Client, name: &str) -> anyhow::Result<Vec<i32>> {
 async fn remove(client: &Client, topics: &[Topic]) {
     for topic in topics {
         if let Err(error) = client.delete_topic(&topic.name).await {
-            tracing::warn!(topic = topic.name, %error, "the topic of the run could not be removed");
+            tracing::warn!(topic = topic.name, %error, "cannot delete the benchmark topic");
         }
     }
 }

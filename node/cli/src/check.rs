@@ -55,7 +55,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
     if nodes.len() > 1 {
         let conflicts = compare::conflicts(&nodes);
-        anyhow::ensure!(conflicts.is_empty(), "the files do not make one cluster\n  {}", conflicts.join("\n  "));
+        anyhow::ensure!(
+            conflicts.is_empty(),
+            "the nodes in these files cannot form one cluster\n  {}",
+            conflicts.join("\n  ")
+        );
         println!("the {} files fit together", nodes.len());
     }
     Ok(ExitCode::SUCCESS)

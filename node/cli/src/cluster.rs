@@ -90,10 +90,10 @@ async fn info(address: &str, format: Format) -> anyhow::Result<ExitCode> {
 async fn strings(address: &str) -> Option<String> {
     let response = get(address, "/v1/strings").await.ok().filter(|response| response.status != 404)?;
     match response.json::<Strings>() {
-        Ok(Strings { restoring: true, .. }) => Some("sealed until `flotilla restore` has ended".to_owned()),
+        Ok(Strings { restoring: true, .. }) => Some("unavailable until `flotilla restore` finishes".to_owned()),
         Ok(Strings { keys: 0, .. }) => None,
         Ok(Strings { keys, bytes: size, used_percent, .. }) => {
-            Some(format!("{}, {}, {used_percent}% of their bound", counted(keys, "key"), bytes(size)))
+            Some(format!("{}, {}, {used_percent}% of the size limit", counted(keys, "key"), bytes(size)))
         }
         Err(_) => Some(UNKNOWN.to_owned()),
     }

@@ -56,7 +56,7 @@ async fn list(address: &str, all: bool) -> anyhow::Result<Vec<ClientReport>> {
         // An older node ignores the option, and does not say so.
         let nodes: Vec<NodeReport> = get(address, "/v1/nodes").await?.json()?;
         if nodes.iter().filter_map(|node| node.formats).any(|formats| formats.newest < V18) {
-            warn("the node that answers runs an older version, and lists only AMQP clients");
+            warn("the node that responded runs an older version, and lists only AMQP clients");
         }
     }
     Ok(clients)
@@ -93,7 +93,11 @@ async fn close(address: &str, wanted: &str, format: Format) -> anyhow::Result<()
     let names: Vec<&str> = found.map(|client| client.connection.name.as_str()).collect();
     let name =
         *names.first().with_context(|| format!("there is no connection {wanted} (see `flotilla connection ls`)"))?;
-    ensure!(names.iter().all(|other| *other == name), "name one of these connections: '{}'", names.join("', '"));
+    ensure!(
+        names.iter().all(|other| *other == name),
+        "several connections match; specify one of these: '{}'",
+        names.join("', '")
+    );
 
     delete(address, &format!("/v1/connections/{}", segment(name)), &json!({})).await?.json::<Value>()?;
     print(format, &name, |name| format!("closed {name}\n"))

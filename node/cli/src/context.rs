@@ -165,7 +165,8 @@ pub async fn refresh(address: &str) {
 async fn remember_nodes(admin: &str) -> anyhow::Result<()> {
     let cluster: serde_json::Value =
         tokio::time::timeout(REMEMBER_WITHIN, http::get(admin, "/v1/cluster")).await??.json()?;
-    let id = cluster["cluster_id"].as_str().filter(|id| !id.is_empty()).context("the node has no cluster yet")?;
+    let id =
+        cluster["cluster_id"].as_str().filter(|id| !id.is_empty()).context("the node has not joined a cluster yet")?;
     let named = http::parse(admin)?;
     let nodes = cluster["nodes"].as_array().into_iter().flatten().filter_map(|node| node["admin"].as_str());
     let others = nodes.filter(|node| named.iter().all(|named| named.host_port != *node));
@@ -192,7 +193,7 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Verb::Ls => {
             ls(options.output.output, &contexts)?;
             if let Some(name) = contexts.in_use.as_ref().filter(|name| contexts.named(name).is_err()) {
-                eprintln!("warning: in_use is \"{name}\", which is none of these");
+                eprintln!("warning: the current context \"{name}\" (in_use) does not exist");
             }
             return Ok(ExitCode::SUCCESS);
         }
@@ -201,7 +202,10 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
             let login = login.clone().completed()?;
             login.take_effect(Command { is_https: credentials::is_https(admin), ..Command::default() })?;
             if remember_nodes(admin).await.is_err() {
-                eprintln!("no cluster answers at {admin} yet; `flotilla cluster health` finds its other nodes later");
+                eprintln!(
+                    "no cluster is reachable at {admin} yet; run `flotilla cluster health` later to \
+                     discover the other nodes"
+                );
             }
             contexts
                 .contexts
@@ -253,7 +257,9 @@ fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result
 
 /// Writes a temporary file and renames it, so that the file is never incomplete. Only its owner may read it.
 fn save(value: &impl Serialize, path: &Option<PathBuf>) -> anyhow::Result<()> {
-    let path = path.as_deref().context("there is no home folder: name a file by FLOTILLA_CONTEXTS")?;
+    let path = path
+        .as_deref()
+        .context("cannot find the home directory: set FLOTILLA_CONTEXTS to the path of the contexts file")?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let mut beside = NamedTempFile::new_in(folder).with_context(|| folder.display().to_string())?;

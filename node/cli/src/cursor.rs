@@ -243,7 +243,7 @@ async fn redrive(at: At<'_>, which: Which, limit: u64, dry_run: bool) -> anyhow:
         }
     }
     print(at.format, &all, |CursorRedriven { revived, stayed }| {
-        let stays: String = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n")).collect();
+        let stays: String = stayed.iter().map(|(why, count)| format!("{count} not redriven: {why}\n")).collect();
         format!("{revived} {}unread again\n{stays}", if dry_run { "would be " } else { "" })
     })
 }
@@ -306,14 +306,16 @@ fn described(detail: &NamedCursorDetail) -> String {
     let words = |of: fn(&CursorFigures) -> String| known(cursor.figures.as_ref().map(of));
     let dead = |figures: &CursorFigures| {
         let CursorFigures { dead, revivable, dead_waiting, dead_without_record, .. } = figures;
-        format!("{dead} ever; {revivable} to redrive, {dead_waiting} waiting, {dead_without_record} without a record")
+        format!(
+            "{dead} in total; {revivable} to redrive, {dead_waiting} waiting, {dead_without_record} without a record"
+        )
     };
     let head = pairs(&[
         ("cursor", cursor.name.clone()),
         ("stream", cursor.stream.clone()),
         ("partition", format!("{}-{}", cursor.topic, cursor.partition)),
         ("unread", words(|it| it.unread.to_string())),
-        ("pending", words(|it| format!("{}, of them {} without a record", it.pending, it.pending_without_record))),
+        ("pending", words(|it| format!("{}, including {} without a record", it.pending, it.pending_without_record))),
         ("lag", words(|it| format!("{} s", seconds(it)))),
         ("lost", words(|it| it.lost.to_string())),
         ("dead", words(dead)),
@@ -340,7 +342,10 @@ fn peeked(messages: &[CursorMessage]) -> String {
             or_dash(message.consumer.clone()),
             or_dash(message.deliveries.map(|count| count.to_string())),
             or_dash(record.and_then(|record| record.key.clone())),
-            record.map_or_else(|| "(the record has left the log)".to_owned(), |record| or_dash(record.value.clone())),
+            record.map_or_else(
+                || "(the record was deleted from the log)".to_owned(),
+                |record| or_dash(record.value.clone()),
+            ),
             Vec::from_iter(headers.map(|header| format!("{}={}", header.name, header.value))).join(" "),
         ]
     };
@@ -357,7 +362,7 @@ async fn set(at: At<'_>, which: &Which, changes: BTreeMap<String, String>) -> an
         warn(format!("there is no topic \"{topic}\" yet, so dead letters will wait (see `flotilla topic create`)"));
     }
     if !rules.contains_key("delivery.limit") {
-        warn("no message dies until delivery.limit is set");
+        warn("messages are not dead-lettered until delivery.limit is set");
     }
     Ok(())
 }

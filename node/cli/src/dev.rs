@@ -173,10 +173,10 @@ impl Home {
         if options.ephemeral {
             let permissions = Permissions::from_mode(CLOSED_TO_OTHERS);
             let folder = tempfile::Builder::new().prefix("flotilla-dev-").permissions(permissions).tempdir();
-            return Ok(Self::Temporary(folder.context("cannot make a temporary folder")?));
+            return Ok(Self::Temporary(folder.context("cannot create a temporary directory")?));
         }
         let made = DirBuilder::new().recursive(true).mode(CLOSED_TO_OTHERS).create(&options.data);
-        made.with_context(|| format!("cannot make {}", options.data.display()))?;
+        made.with_context(|| format!("cannot create {}", options.data.display()))?;
         Ok(Self::Kept(std::path::absolute(&options.data)?))
     }
 

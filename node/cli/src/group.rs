@@ -143,9 +143,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let before = one(admin, &group).await?;
             anyhow::ensure!(
                 !before.is_share(),
-                "{group} is a share group, whose members cannot be removed: they go when their session times out"
+                "{group} is a share group, whose members cannot be removed: a member leaves when its session times out"
             );
-            let failed = || format!("cannot remove \"{member}\" (`flotilla group describe {group}` names the members)");
+            let failed = || format!("cannot remove \"{member}\" (`flotilla group describe {group}` lists the members)");
             client.remove_member(&group, &member).await.with_context(failed)?;
             let after = one(admin, &group).await?;
             told(format, &group, &[("members", before.members.len()), ("members_after", after.members.len())])?;
@@ -173,10 +173,10 @@ async fn configs(client: &Client, format: Format, group: &str) -> anyhow::Result
 
 async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result<()> {
     let Alter { group, set, unset } = wanted;
-    anyhow::ensure!(!set.is_empty() || !unset.is_empty(), "nothing to change: give --set or --unset");
+    anyhow::ensure!(!set.is_empty() || !unset.is_empty(), "nothing to change: use --set or --unset");
     // Kafka's protocol takes any key for a reset.
     for key in unset.iter().filter(|key| config::find(GROUP_KEYS, key).is_none()) {
-        warn(format!("a group has no config {key}"));
+        warn(format!("{key} is not a group config"));
     }
 
     let sets = kafka_settings(set)?.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
@@ -216,7 +216,9 @@ fn warn_of_unknown_lags(groups: &[ShownGroup]) {
     let unknown: BTreeSet<_> = rows.filter(|row| row.lag.is_none()).map(|row| (&row.topic, row.partition)).collect();
     if !unknown.is_empty() {
         let partitions = counted(unknown.len() as u64, "partition");
-        warn(format!("no leader answers for {partitions}, so the lag there is unknown; see `flotilla cluster health`"));
+        warn(format!(
+            "no leader responded for {partitions}, so the lag there is unknown; see `flotilla cluster health`"
+        ));
     }
 }
 

@@ -84,8 +84,8 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let answer = delete(address, &format!("/v1/nodes/{node}"), &json!({ "dry_run": dry_run })).await?;
             answer.json::<serde_json::Value>()?;
             print(format, &node, |node| match dry_run {
-                true => format!("it can be done: removal of node {node}\n"),
-                false => format!("node {node} is removed; with an empty data folder it may join again\n"),
+                true => format!("dry run: removal of node {node} is possible\n"),
+                false => format!("node {node} is removed; it can join again with an empty data directory\n"),
             })?;
             Ok(ExitCode::SUCCESS)
         }
@@ -113,7 +113,7 @@ async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> any
         return operation::begun(address, &Begun { operation: taken.operation }, *watch, format).await;
     }
     print(format, &taken, |taken| match taken.moves.is_empty() {
-        true => format!("it can be done: {verb} of node {node}\n"),
+        true => format!("dry run: {verb} of node {node} is possible\n"),
         false => operation::moves(&taken.moves),
     })?;
     Ok(ExitCode::SUCCESS)

@@ -64,7 +64,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let others: Vec<MoveView> = get(address, "/v1/reassignments").await?.json().unwrap_or_default();
             print(format, &operations, |operations| match others.is_empty() {
                 true => show(operations),
-                false => show(operations) + "\nmoving outside of operations:\n" + &moves(&others),
+                false => show(operations) + "\npartition moves that are not part of an operation:\n" + &moves(&others),
             })?;
             return Ok(ExitCode::SUCCESS);
         }

@@ -53,7 +53,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
 async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {
     let nodes = Nodes::answering(address).await?;
     if !nodes.silent.is_empty() {
-        eprintln!("warning: replicas may be missing{}", nodes.silent);
+        eprintln!("warning: the list of replicas may be incomplete{}", nodes.silent);
     }
     let mut replicas = Vec::new();
     for address in nodes.addresses.values() {
@@ -65,7 +65,7 @@ async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Fo
     }
     if replicas.is_empty() {
         let name = partition.map_or_else(|| topic.to_owned(), |partition| format!("{topic}-{partition}"));
-        bail!("no living node has a replica of \"{name}\" (see `flotilla topic ls`)");
+        bail!("no reachable node has a replica of \"{name}\" (see `flotilla topic ls`)");
     }
     replicas.sort_by_key(|replica| (replica.partition, replica.node));
     print(format, &replicas, |replicas| {

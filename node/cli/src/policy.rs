@@ -124,7 +124,7 @@ async fn note_reach(address: &str, wanted: &PolicyDeclaration) {
 fn warn_of_spared(report: &PolicyReport) {
     if !report.spared_redis_streams.is_empty() {
         let streams = listed(LogKind::RedisStream, &report.spared_redis_streams);
-        warn(format!("policy {} does not bound {streams} ({SPARED_BY_POLICY})", report.policy.name));
+        warn(format!("policy {} does not limit {streams} ({SPARED_BY_POLICY})", report.policy.name));
     }
 }
 
@@ -143,7 +143,8 @@ fn older_matching(report: &PolicyReport) -> String {
     }
     let change = if report.policy.apply_to == "classic_queues" { "gains" } else { "loses" };
     format!(
-        "\nPolicy {name} counts queues without a declared type as quorum queues.\nSet again after \
-         `flotilla cluster features finalize`, it counts them as classic\nqueues, as RabbitMQ does, and {change} {count} of them.\n"
+        "\nPolicy {name} counts queues without a declared type as quorum queues.\nIf you set the policy again \
+         after `flotilla cluster features finalize`,\nit counts them as classic queues, as RabbitMQ does, and \
+         {change} {count} of them.\n"
     )
 }

@@ -185,7 +185,7 @@ pub(super) fn note_dropped(queues: Option<&[QueueReport]>) {
     let total: Option<u64> = queues.and_then(|queues| queues.iter().map(|queue| queue.stats.map(waiting)).sum());
     match total {
         Some(total) => note(format!("dropped {}", counted(total, "message"))),
-        None => note("dropped an unknown number of messages: a leader did not answer"),
+        None => note("dropped an unknown number of messages: a leader did not respond"),
     }
 }
 
@@ -286,7 +286,9 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
     let silent = queues.iter().filter(|queue| queue.stats.is_none()).count();
     if silent > 0 {
         let queues = counted(silent as u64, "queue");
-        warn(format!("no leader answers for {queues}, so the counts there are unknown; see `flotilla cluster health`"));
+        warn(format!(
+            "no leader responded for {queues}, so the counts there are unknown; see `flotilla cluster health`"
+        ));
     }
     if queues.is_empty() {
         absent::vhost(at.address, at.vhost).await;
@@ -317,13 +319,14 @@ fn history(size: u64) -> String {
 
 fn deaths(stats: &QueueStats) -> String {
     let each = stats.dead.by_reason().map(|(reason, count)| format!("{count} {reason}")).join(", ");
-    format!("{each}; {} on their way to dead letters", stats.counts.dead_pending)
+    format!("{each}; {} waiting to be dead-lettered", stats.counts.dead_pending)
 }
 
 fn traffic(stats: &QueueStats) -> String {
     let QueueTraffic { published, publish_rate, delivered, deliver_rate, redelivered } = stats.traffic;
     format!(
-        "{published} published ({publish_rate:.1}/s), {delivered} delivered ({deliver_rate:.1}/s), {redelivered} of them again"
+        "{published} published ({publish_rate:.1}/s), {delivered} delivered ({deliver_rate:.1}/s), \
+         {redelivered} redelivered"
     )
 }
 
@@ -391,7 +394,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
                 cursor_table = format!("\n{}", entries::cursors(form, &cursors));
                 described["cursors"] = json!(cursors);
             }
-            Err(error) => warn(format!("the {}s are not known: {error:#}", form.cursor_noun())),
+            Err(error) => warn(format!("cannot list the {}s: {error:#}", form.cursor_noun())),
         }
         // The config shows these bindings as subjects.
         bindings.retain(|binding| queue.details.config.is_none() || binding.source != SUBJECTS_EXCHANGE);

@@ -145,6 +145,6 @@ async fn set(address: &str, format: Format, entity: QuotaEntity, typed: Vec<(Str
 /// A node of an older build would list all its routes.
 fn read<T: DeserializeOwned>(response: &Response) -> anyhow::Result<T> {
     let is_older = response.status == 404 && response.body.contains("no such page");
-    ensure!(!is_older, "this node's version has no quotas: upgrade it");
+    ensure!(!is_older, "this node's version does not support quotas: upgrade the node");
     response.json()
 }

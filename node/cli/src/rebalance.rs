@@ -57,7 +57,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let open = |one: &&OperationView| one.kind == "rebalance" && !one.is_over();
             let open: Vec<OperationView> = all.iter().filter(open).cloned().collect();
             print(format, &open, |open| match open.is_empty() {
-                true => "no rebalance goes on\n".to_owned(),
+                true => "no rebalance is running\n".to_owned(),
                 false => operation::show(open),
             })?;
             Ok(ExitCode::SUCCESS)

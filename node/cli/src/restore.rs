@@ -25,11 +25,11 @@ use super::{Bootstrap, Output, output, terminal};
 const SOON_MS: i64 = 3_600_000;
 /// The streams that a warning names.
 const NAMED_MAX: usize = 10;
-const STRINGS_WARNING: &str = "Redis' strings expire even with --keep-expired, or a lock would be held for ever";
+const STRINGS_WARNING: &str = "Redis strings expire even with --keep-expired, so that no lock is held forever";
 const PARTIAL_WARNING: &str = "the backup is partial, and a partition that is missing starts empty. Reset the groups \
     that read such a partition (`flotilla group reset`), or they may skip its new records";
-const TORN_WARNING: &str = "a partial backup can tear Kafka transactions: one may return with only some of its records \
-    and offsets, although it was committed";
+const TORN_WARNING: &str = "a partial backup can break the atomicity of Kafka transactions: a committed transaction \
+    may be restored with only some of its records and offsets";
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -92,7 +92,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
 
     let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
-    let reading = terminal::spinner("looking for what has aged")?;
+    let reading = terminal::spinner("checking for expired data")?;
     let expired = cluster.expired(soon_ms)?;
     let mut warnings = warnings(&cluster, &expired, soon_ms);
     let mut report = json!({ "time": time, "nodes": nodes, "expired": expired, "left_out": left_out });
@@ -103,9 +103,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         lines.push(("transactions", format!("{aborted} open, aborted")));
     }
     if options.keep_expired {
-        let limits = "retention.ms of the topics, max_age of NATS' streams and offsets.retention.minutes";
+        let limits = "retention.ms of the topics, max_age of JetStream streams and offsets.retention.minutes";
         lines.push(("retention", format!("off: set {limits} again")));
-        lines.push(("TTLs", "lifted of Redis streams and of JetStream's messages".to_owned()));
+        lines.push(("TTLs", "removed from Redis streams and JetStream messages".to_owned()));
         if cluster.image.strings().is_some() {
             warnings.push(STRINGS_WARNING.to_owned());
         }
@@ -121,7 +121,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
         lines.push(("new cluster", format!("{cluster_id}, {}", output::counted(nodes as u64, "node"))));
         for (node, folder) in wanted.into_iter().zip(&folders) {
-            write(&cluster, node, folder).await.with_context(|| format!("{} was not written", folder.display()))?;
+            write(&cluster, node, folder).await.with_context(|| format!("cannot write {}", folder.display()))?;
             lines.push(("data folder", folder.display().to_string()));
         }
         BackupFolder(into).sync()?;
@@ -140,7 +140,7 @@ fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> V
     let mut warnings = Vec::new();
     for ExpiredRecords { topic, retention_ms, records, has_queue } in expired {
         let records = output::counted(*records, "record");
-        let spared = if *has_queue { ", but no message that its queue has not settled" } else { "" };
+        let spared = if *has_queue { ", but its queue keeps all unacknowledged messages" } else { "" };
         warnings.push(format!("topic {topic} (retention.ms={retention_ms}) loses up to {records}{spared}"));
     }
 
@@ -148,7 +148,7 @@ fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> V
     if !past_ttl.is_empty() {
         let streams = output::counted(past_ttl.len() as u64, "stream");
         let names = past_ttl[..past_ttl.len().min(NAMED_MAX)].join(", ");
-        warnings.push(format!("a TTL ends {streams}, or messages in them: {names}"));
+        warnings.push(format!("a TTL will expire {streams}, or messages in them: {names}"));
     }
 
     let taken_ms = cluster.manifest.time.parse().map_or(soon_ms, jiff::Timestamp::as_millisecond);
@@ -158,7 +158,10 @@ fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> V
     }
 
     if !warnings.is_empty() {
-        warnings.push("retention deletes that at the start or within the hour; --keep-expired keeps it".to_owned());
+        warnings.push(
+            "retention deletes the data listed above at startup or within an hour; use --keep-expired to keep it"
+                .to_owned(),
+        );
     }
 
     let mut with_ttl = Vec::new();
@@ -183,16 +186,22 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
     let security = cluster.image.security();
     let mut warnings = Vec::new();
     if cluster.manifest.lacks_security {
-        warnings.push("the backup was made without an administrator's login: the new cluster has no users and no CA");
+        warnings.push("the backup was made without administrator credentials: the new cluster has no users and no CA");
     }
     if !security.users.is_empty() {
-        warnings.push("users and passwords return as they were at the backup, also those removed or changed since");
+        warnings.push(
+            "users and passwords are restored as they were at the time of the backup, even if they were \
+             removed or changed later",
+        );
     }
     if security.switches.tls_required && security.authority.is_none() {
-        warnings.push("the new cluster requires TLS, so its nodes need tls.certificate; --open requires nothing");
+        warnings
+            .push("the new cluster requires TLS, so its nodes need tls.certificate; use --open to disable security");
     }
     if security.switches.requires_login() {
-        warnings.push("the new cluster requires logins, so its nodes need cluster.secret; --open requires nothing");
+        warnings.push(
+            "the new cluster requires authentication, so its nodes need cluster.secret; use --open to disable security",
+        );
     }
     warnings
 }
@@ -203,10 +212,13 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
     let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_topic_id().to_string());
     ensure!(
         (1..=limits::NAME_BYTES_MAX).contains(&cluster_id.len()),
-        "--cluster-id needs 1 to {} bytes",
+        "--cluster-id must be 1 to {} bytes long",
         limits::NAME_BYTES_MAX
     );
-    ensure!(cluster_id != manifest.cluster_id, "{cluster_id} is the id of the copied cluster: choose a new one");
+    ensure!(
+        cluster_id != manifest.cluster_id,
+        "{cluster_id} is the id of the cluster in the backup: choose a new --cluster-id"
+    );
     verify(&folder, &manifest, |_| true)?;
     let shape =
         RestoreOptions { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
@@ -231,7 +243,7 @@ async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Res
     let filled = cluster.fill(node, Rocks.open(&partial, &Storage::default())?, &|bytes| bar.inc(bytes)).await;
     let is_closed = Rocks::wait_closed(&partial);
     filled?;
-    ensure!(is_closed, "the store does not close");
+    ensure!(is_closed, "timed out waiting for the storage engine to close");
     if !exists {
         return Ok(fs::rename(partial, folder)?);
     }

@@ -56,8 +56,11 @@ pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result
     match verb {
         TlsVerb::Init => {
             let changed = post(address, "/v1/tls/init", &json!({})).await?.json()?;
-            say(format, &changed, "the cluster has a CA: give clients what `flotilla tls ca` prints")?;
-            warn("nats.js begins TLS unasked at its next connection: give it the CA, or `tls: null` for plain text");
+            say(format, &changed, "the cluster has a CA: give clients the certificate that `flotilla tls ca` prints")?;
+            warn(
+                "nats.js clients switch to TLS automatically when they next connect: give them the CA \
+                 certificate, or set `tls: null` for plaintext",
+            );
         }
         TlsVerb::Ca => {
             let pem = http::download(address, "/v1/tls/ca").await?.unwrap_or_default();
@@ -68,8 +71,11 @@ pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result
             let before: SecurityReport = get(address, "/v1/security").await?.json()?;
             let changed = post(address, "/v1/tls/rotate", &json!({})).await?.json()?;
             let words = match before.next_ca {
-                None => "`flotilla tls ca` prints two CAs. Once all clients trust both, run this again",
-                Some(_) => "the new CA signs the nodes' certificates, and clients may forget the old one",
+                None => {
+                    "a new CA was added, and `flotilla tls ca` prints two CAs. When all clients trust both, \
+                     run this command again"
+                }
+                Some(_) => "the new CA signs the nodes' certificates; you can remove the old CA from clients",
             };
             say(format, &changed, words)?;
         }
@@ -80,7 +86,7 @@ pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result
 
 pub async fn login(address: &str, format: Format, verb: LoginVerb) -> anyhow::Result<ExitCode> {
     match verb {
-        LoginVerb::Require(wanted) => require(address, format, "login", "a login", &wanted).await?,
+        LoginVerb::Require(wanted) => require(address, format, "login", "authentication", &wanted).await?,
         LoginVerb::Status => status(address, format).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -90,9 +96,9 @@ async fn require(address: &str, format: Format, switch: &str, what: &str, wanted
     let body = json!({ "required": !wanted.off, "force": wanted.force, "dry_run": wanted.dry_run });
     let changed = post(address, &format!("/v1/{switch}/require"), &body).await?.json()?;
     let words = match wanted {
-        Requirement { dry_run: true, .. } => format!("requiring {what} would refuse nobody"),
+        Requirement { dry_run: true, .. } => format!("requiring {what} would not reject any client"),
         Requirement { off: true, .. } => format!("{what} is not required"),
-        _ => format!("{what} is required; `flotilla {switch} require --off` undoes that"),
+        _ => format!("{what} is required; to undo this, run `flotilla {switch} require --off`"),
     };
     say(format, &changed, &words)
 }
@@ -121,6 +127,6 @@ pub fn say(format: Format, changed: &Changed, words: &str) -> anyhow::Result<()>
 
 pub fn warn_of_lagging(changed: &Changed) {
     if !changed.lagging.is_empty() {
-        warn(format!("these nodes go by what held before, until they have caught up: {}", list(&changed.lagging)));
+        warn(format!("these nodes use the previous security settings until they catch up: {}", list(&changed.lagging)));
     }
 }

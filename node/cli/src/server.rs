@@ -154,7 +154,7 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
     if !never_opened && !Rocks::wait_closed(&data) {
-        tracing::warn!("the store is still open at the end of the process");
+        tracing::warn!("the storage engine is still open at process exit");
     }
     if let Err(Error::Storage(storage::Error::Condemned(why))) = &result {
         eprintln!("error: {why}");
@@ -183,7 +183,7 @@ async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop) -> Res
     let node = Node::start(config, extras, seams, doors).await?;
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
-        tracing::warn!(%error, "admin.token cannot be written, so this node's token is not known to any command");
+        tracing::warn!(%error, "cannot write admin.token, so commands cannot authenticate with this node's token");
     }
     node.run_until(stop.stopped()).await
 }
@@ -195,7 +195,8 @@ fn leave_files_to_the_store(limits: &mut Limits) {
     if for_clients < limits.connections_max {
         tracing::warn!(
             open_files = files.count(),
-            "{for_clients} clients may connect, not limits.connections_max ({}): raise the limit of open files (`ulimit -Hn`) for more",
+            "the open file limit allows only {for_clients} client connections, fewer than limits.connections_max \
+             ({}): raise the limit (`ulimit -Hn`)",
             limits.connections_max
         );
         limits.connections_max = for_clients;
@@ -206,12 +207,12 @@ fn leave_files_to_the_store(limits: &mut Limits) {
 async fn stop_reason(parent_pipe: bool) -> &'static str {
     let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
-        return "signals cannot be watched";
+        return "cannot install signal handlers";
     };
     tokio::select! {
         _ = terminate.recv() => "SIGTERM",
         _ = interrupt.recv() => "SIGINT",
-        () = parent_gone(), if parent_pipe => "the parent ended",
+        () = parent_gone(), if parent_pipe => "the parent process exited",
     }
 }
 

@@ -132,7 +132,7 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
             (flag_o::Value::Format(chosen), _) => format = chosen,
             (flag_o::Value::Start(at), Verb::Consume(consume)) if consume.start.is_none() => consume.start = Some(at),
             (flag_o::Value::Until(at), Verb::Consume(consume)) if consume.until.is_none() => consume.until = Some(at),
-            _ => anyhow::bail!("-o and another option both say where to start or to end: give one"),
+            _ => anyhow::bail!("-o and another option both set the start or end position: use only one"),
         }
     }
     match options.verb {
@@ -182,7 +182,7 @@ async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<(
         Ok(Ok(0)) => note("dropped 0 records"),
         // Compaction leaves offsets without a record.
         Ok(Ok(offsets)) => note(format!("dropped up to {}", counted(offsets, "record"))),
-        Ok(Err(_)) | Err(_) => note("dropped an unknown number of records: a leader did not answer"),
+        Ok(Err(_)) | Err(_) => note("dropped an unknown number of records: a leader did not respond"),
     }
     Ok(())
 }
@@ -342,7 +342,7 @@ async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result
     if !unset.is_empty() {
         let configs = client.topic_configs(name).await.unwrap_or_default();
         for key in unset.iter().filter(|key| !configs.is_empty() && configs.iter().all(|config| config.name != **key)) {
-            warn(format!("a topic has no config {key} (see `flotilla topic describe {name}`)"));
+            warn(format!("{key} is not a topic config (see `flotilla topic describe {name}`)"));
         }
     }
 
@@ -350,7 +350,7 @@ async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result
     let changes: Vec<ConfigChange> = sets.chain(unset.into_iter().map(ConfigChange::Unset)).collect();
     anyhow::ensure!(
         !changes.is_empty() || partitions.is_some() || replication.is_some(),
-        "nothing to change: give --set, --unset, --partitions or --replication"
+        "nothing to change: use --set, --unset, --partitions or --replication"
     );
     if !changes.is_empty() {
         client.alter_topic(name, &changes).await?;

@@ -137,7 +137,10 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
                 post(address, "/v1/users", &json!({ "name": name, "role": role, "password": password })).await?;
             report(format, &name, "added", &added.json()?, password.filter(|_| !password_stdin))?;
             if !is_closed(address).await? {
-                note("until `flotilla acl mode closed`, the user may read, write and delete every topic and queue");
+                note(
+                    "until you enable authorization with `flotilla acl mode closed`, the user may read, write and \
+                     delete every topic and queue",
+                );
             }
         }
         Verb::Passwd { name, password_stdin } => {
@@ -168,14 +171,15 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             )?;
             if let Some(exchange) = exchange {
                 warn(format!(
-                    "{name} may now use every routing key of {exchange}; `user grant` with --write '' --read '' allows none"
+                    "{name} may now use every routing key of {exchange}; to deny all keys, run `user grant` with \
+                     --write '' --read ''"
                 ));
             }
         }
         Verb::Adopt => {
             let adopted: Vec<String> = post(address, "/v1/login/adopt", &json!({})).await?.json()?;
             print(format, &adopted, |adopted| match adopted.as_slice() {
-                [] => "the node's amqp.users has no user that the cluster lacks\n".to_owned(),
+                [] => "the node's amqp.users setting has no new users to import\n".to_owned(),
                 names => format!("adopted {}\n", names.join(", ")),
             })?;
         }
@@ -183,7 +187,10 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             let removed: UserChanged = delete(address, &path(&name), &json!({})).await?.json()?;
             report(format, &name, "removed", &removed, None)?;
             if removed.is_also_configured {
-                warn(format!("amqp.users also has {name}, who can log in until `flotilla login require`"));
+                warn(format!(
+                    "{name} is also in the amqp.users setting, and can still authenticate until you run \
+                     `flotilla login require`"
+                ));
             }
         }
     }
@@ -206,7 +213,9 @@ async fn grant(address: &str, format: Format, entry: &GrantEntry) -> anyhow::Res
     let name = &entry.user;
     say(format, &post(address, "/v1/grants", &json!(entry)).await?.json()?, &format!("set the grant of {name}"))?;
     if entry.vhost.as_deref() == Some("/") && entry.configure.as_deref() == Some(Grant::EVERYTHING) {
-        warn(format!("{name} can declare a queue under the name of a topic that does not exist yet, and so owns it"));
+        warn(format!(
+            "{name} can take control of any topic that does not exist yet, by declaring a queue with the topic's name"
+        ));
     }
     Ok(())
 }
@@ -217,7 +226,7 @@ fn new_password(is_on_stdin: bool) -> anyhow::Result<String> {
     }
     let mut bytes = Vec::new();
     std::io::stdin().take(64 << 10).read_to_end(&mut bytes)?;
-    Ok(first_line(&text::decode(&bytes).context("standard input")?).to_owned())
+    Ok(first_line(&text::decode(&bytes).context("cannot decode standard input")?).to_owned())
 }
 
 /// A generated password stands alone on standard output, so that it can be put into a file.
@@ -231,7 +240,7 @@ fn report(
     let json = json!({ "name": name, "result": result, "password": generated, "lagging": outcome.changed.lagging });
     print(format, &json, |_| match &generated {
         Some(password) => {
-            note(format!("{result} {name}, whose password is shown only this once:"));
+            note(format!("{result} {name}; the password is shown only once:"));
             format!("{password}\n")
         }
         None => format!("{result} {name}\n"),

@@ -30,7 +30,10 @@ pub async fn run(place: &Place, at_ms: Option<i64>, shows_all: bool, format: For
 
     if format == Format::Table && shown.len() < points.len() {
         let (shown, all) = (shown.len(), points.len());
-        output::note(format!("{shown} of {all} points: --at TIME lists those around a time, --all every one"));
+        output::note(format!(
+            "showing {shown} of {all} recovery points: use --at TIME to list the points around a time, or --all \
+             to list every point"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }

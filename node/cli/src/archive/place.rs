@@ -13,7 +13,7 @@ use crate::{check, server, terminal};
 
 /// The settings that a store's errors name, each with what stands for it here.
 const FLAGS: [(&str, &str); 6] = [
-    ("archive.to", "the place"),
+    ("archive.to", "the archive location"),
     ("archive.endpoint", "--endpoint"),
     ("archive.region", "--region"),
     ("archive.credentials_file", "--credentials-file"),
@@ -65,7 +65,10 @@ impl Place {
         match archive.find(self.cluster.as_deref()).await {
             Ok(listing) => Ok((archive, listing)),
             Err(FormatError::Choice(empty @ ChoiceError::Empty)) => {
-                bail!("{empty}: give the nodes' archive.to, and no folder above or below it; mount it if it is a disk")
+                bail!(
+                    "{empty}: specify the exact location in the nodes' archive.to setting, not a parent or a \
+                     subdirectory; if the archive is on a disk, check that the disk is mounted"
+                )
             }
             Err(error) => Err(in_flags(error)),
         }

@@ -33,7 +33,10 @@ impl Choice {
         if let Ok(newer) = listing.choose(self.at, true)
             && newer != point
         {
-            output::warn(format!("the point of {} is newer, but partial: --partial takes it", exact_time(newer)));
+            output::warn(format!(
+                "the recovery point at {} is newer, but partial: use --partial to select it",
+                exact_time(newer)
+            ));
         }
         Ok(point)
     }
@@ -69,8 +72,10 @@ pub async fn fetch(
     let folder = folder.display();
     let code = report(format, vec![("backup", folder.to_string())], point, &fetched.map_err(in_flags)?)?;
     output::note(match topic {
-        Some(topic) => format!("`flotilla restore {folder} --topic {topic}` brings it into the running cluster"),
-        None => format!("`flotilla restore {folder} restored` makes the data folders of a new cluster from it"),
+        Some(topic) => {
+            format!("to restore the topic into the running cluster, run `flotilla restore {folder} --topic {topic}`")
+        }
+        None => format!("to create the data directories of a new cluster, run `flotilla restore {folder} restored`"),
     });
     Ok(code)
 }
@@ -81,7 +86,7 @@ fn show(bar: &ProgressBar, progress: Progress) {
         bar.set_message("reading");
         terminal::show_bytes(bar, done, total);
     } else {
-        bar.set_message(format!("reading point {done} of {total}"));
+        bar.set_message(format!("reading recovery point {done} of {total}"));
     }
 }
 

@@ -8,7 +8,7 @@ use node_core::seams::{Clock, SystemClock};
 
 /// Reads `--at` as milliseconds since 1970.
 pub fn moment(text: &str) -> Result<i64, String> {
-    let expected = "a time ago such as 2h, or a time such as 2026-01-31T12:00:00Z is expected";
+    let expected = "expected an age such as 2h, or a time such as 2026-01-31T12:00:00Z";
     parse_time(text.trim(), SystemClock::new().wall_ms(), expected)
 }
 

@@ -36,7 +36,7 @@ impl HttpSession {
     async fn tell<T: DeserializeOwned>(&self, node: NodeId, step: &'static str) -> anyhow::Result<T> {
         let path = format!("/v1/backups/{}/{step}", self.id);
         let response = post(&self.addresses[&node], &path, &json!({})).await?;
-        ensure!(response.status != 404, "node {node} runs a version without backups: upgrade it");
+        ensure!(response.status != 404, "node {node} runs a version that does not support backups: upgrade the node");
         response.json().with_context(|| format!("node {node}"))
     }
 }

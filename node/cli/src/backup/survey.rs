@@ -131,13 +131,13 @@ impl<'a> Pages<'a> {
                 return None;
             }
             match replicas().find_map(|replica| self.absence(group, replica.leader?)) {
-                Some(absence) => format!("its leader is away: {absence}"),
-                None => "it has no leader; `flotilla cluster health` may say why".to_owned(),
+                Some(absence) => format!("its leader is unavailable: {absence}"),
+                None => "no leader is elected; see `flotilla cluster health`".to_owned(),
             }
         } else if let [_] = voters {
-            format!("its only replica is away: {}", away.join(", "))
+            format!("its only replica is unavailable: {}", away.join(", "))
         } else {
-            format!("its {} replicas lack a majority: {}", voters.len(), away.join(", "))
+            format!("its {} replicas have no quorum: {}", voters.len(), away.join(", "))
         };
 
         let down = voters.iter().filter(|node| self.running(**node).is_none()).count();
@@ -153,7 +153,10 @@ impl<'a> Pages<'a> {
         }
         Some(match self.running(node) {
             Some(member) => {
-                format!("node {node} runs but does not answer at {} (--admin takes a list)", member.addresses.admin)
+                format!(
+                    "node {node} is running but does not respond at {} (list each node's address in --admin)",
+                    member.addresses.admin
+                )
             }
             None => format!("node {node} is down"),
         })

@@ -51,7 +51,7 @@ impl Target {
 
     async fn start(site: &Site) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("flotilla-bench-").tempdir_in(&site.data);
-        let folder = folder.with_context(|| format!("cannot make a folder in {}", site.data.display()))?;
+        let folder = folder.with_context(|| format!("cannot create a directory in {}", site.data.display()))?;
         let mut fleet = Fleet::new(&dev_options(&site.set)?, folder.path())?;
         if let Err(error) = fleet.ready().await {
             stop_fleet(fleet).await;

@@ -81,7 +81,7 @@ pub async fn measure(target: &Target) -> anyhow::Result<Option<Speed>> {
 async fn writers(folder: &Path, count: usize, block: usize) -> anyhow::Result<Vec<Speed>> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
     let scratch = tempfile::Builder::new().prefix("flotilla-disk-").tempdir_in(folder);
-    let scratch = scratch.context("cannot write to the folder whose disk is to be measured")?;
+    let scratch = scratch.context("cannot write to the directory for the disk benchmark")?;
     let writers = (0..count).map(|number| {
         tokio::process::Command::new(&program)
             .args(["bench", "disk", "--milliseconds", &TIME.as_millis().to_string(), "--block", &block.to_string()])

@@ -75,7 +75,7 @@ async fn ended(readers: &mut JoinSet<Result<(), Error>>) -> anyhow::Error {
     match readers.join_next().await {
         Some(Ok(Err(error))) => error.into(),
         Some(Err(error)) => error.into(),
-        Some(Ok(Ok(()))) | None => anyhow::anyhow!("a consumer ended"),
+        Some(Ok(Ok(()))) | None => anyhow::anyhow!("a consumer stopped unexpectedly"),
     }
 }
 

@@ -62,7 +62,7 @@ pub async fn run(options: &Options, target: &mut Target, topics: &[Topic]) -> an
     let mut flow = produce::start(&load, Some(load.pace.rate.unwrap_or(2_000)), target, topics, &meter)?;
     sleep(Duration::from_secs(load.pace.warm_up)).await;
     let client = client_of(&target.bootstrap);
-    let fleet = target.fleet().context("failover kills nodes: only with --dev")?;
+    let fleet = target.fleet().context("the failover benchmark kills nodes, so it requires --dev")?;
     let mut partitions = Histogram::default();
     let mut slowest = Histogram::default();
     let mut led_min = usize::MAX;
@@ -128,7 +128,7 @@ async fn one_round(
         }
     };
     let times = tokio::select! {
-        times = timeout(ROUND_TIMEOUT, back) => times.context("partitions stand still")?,
+        times = timeout(ROUND_TIMEOUT, back) => times.context("timed out waiting for the partitions to recover")?,
         error = flow.failure() => return Err(error),
     };
     expect(fleet, |event| matches!(event, Event::Killed { .. })).await?;
@@ -138,8 +138,8 @@ async fn one_round(
 }
 
 async fn expect(fleet: &mut Fleet, wanted: impl Fn(&Event) -> bool) -> anyhow::Result<()> {
-    match timeout(ROUND_TIMEOUT, fleet.next()).await.context("a node does not come back")? {
+    match timeout(ROUND_TIMEOUT, fleet.next()).await.context("timed out waiting for a node to stop or restart")? {
         Some(event) if wanted(&event) => Ok(()),
-        event => bail!("unexpected: {event:?}"),
+        event => bail!("unexpected event: {event:?}"),
     }
 }

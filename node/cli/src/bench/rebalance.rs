@@ -73,12 +73,12 @@ async fn measure(load: &Load, target: &mut Target, meter: &Meter) -> anyhow::Res
         Ok(())
     });
     let (before, _) = before.await?;
-    let fleet = target.fleet().context("a node joins a cluster of our own: only with --dev")?;
+    let fleet = target.fleet().context("the rebalance benchmark adds a node, so it requires --dev")?;
     fleet.join().await?;
     sleep(SETTLE).await;
-    let admin = fleet.members().first().map(|member| member.admin.clone()).context("no node")?;
+    let admin = fleet.members().first().map(|member| member.admin.clone()).context("the cluster has no nodes")?;
     let begun: Begun = post(&admin, "/v1/rebalance", &json!({})).await?.json()?;
-    let id = begun.operation.context("the plan has no moves")?;
+    let id = begun.operation.context("the rebalance plan has no partition moves")?;
     let started = Instant::now();
     let (meanwhile, intervals) = phase(target, meter, over(&admin, id)).await?;
     let took = started.elapsed();

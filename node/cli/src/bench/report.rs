@@ -230,7 +230,7 @@ impl Special {
         match self {
             Special::Idle(Idle { partitions, ready_s, cpu_percent, kib_per_partition }) => vec![
                 ("partitions", format!("{partitions}, all with a leader after {ready_s} s")),
-                ("idle", format!("{cpu_percent}% of a core, {kib_per_partition} KiB a partition, all nodes")),
+                ("idle", format!("{cpu_percent}% of a core, {kib_per_partition} KiB per partition, all nodes")),
             ],
             Special::Failover(Failover { rounds, led_min, partition_p50_ms, round_p50_ms, round_p99_ms }) => vec![
                 ("kills", format!("{rounds}, each of a node that led {led_min} partitions or more")),
@@ -245,15 +245,15 @@ impl Special {
 
 impl Cost {
     fn rows(&self) -> Vec<(&'static str, String)> {
-        let per_gb = self.cpu_s_per_gb.map(|seconds| format!("{seconds} s for each GB, "));
+        let per_gb = self.cpu_s_per_gb.map(|seconds| format!("{seconds} s per GB, "));
         let mut rows = vec![
             ("cpu", format!("{}{} cores, all nodes", per_gb.unwrap_or_default(), self.cores)),
-            ("memory", format!("{} MiB the largest node, {} MiB all nodes", self.rss_mib, self.rss_mib_sum)),
+            ("memory", format!("{} MiB on the largest node, {} MiB on all nodes", self.rss_mib, self.rss_mib_sum)),
         ];
-        rows.extend(self.written_per_byte.map(|bytes| ("written", format!("{bytes} bytes to disks for each byte"))));
+        rows.extend(self.written_per_byte.map(|bytes| ("written", format!("{bytes} bytes to disk per byte of data"))));
         if let Some(fsyncs) = self.fsyncs_per_s {
-            let records = self.records_per_fsync.map(|records| format!("; {records} records for each"));
-            rows.push(("fsyncs", format!("{fsyncs} a second, all nodes{}", records.unwrap_or_default())));
+            let records = self.records_per_fsync.map(|records| format!("; {records} records per fsync"));
+            rows.push(("fsyncs", format!("{fsyncs} per second, all nodes{}", records.unwrap_or_default())));
         }
         rows
     }

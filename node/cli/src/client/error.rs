@@ -14,10 +14,10 @@ pub enum Error {
     #[error("{address} closed the connection")]
     Disconnected { address: String },
     /// Bytes that are not the protocol, or a request that cannot be encoded.
-    #[error("protocol: {0}")]
+    #[error("protocol error: {0}")]
     Wire(#[from] wire::Error),
     /// Client and server have no version of the request in common.
-    #[error("the server does not offer {0}")]
+    #[error("the server does not support {0}")]
     Unsupported(&'static str),
     /// The server refused.
     #[error("{code}{}", explained(*.code, .message.as_deref()))]
@@ -27,7 +27,7 @@ pub enum Error {
         /// The server's error message, if any.
         message: Option<String>,
     },
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     #[error("a partition has no leader")]
     NoLeader,
@@ -38,7 +38,7 @@ pub enum Error {
     #[error("no bootstrap address was given")]
     NoBootstrap,
     /// A batch that came from the cluster or cannot be built.
-    #[error("record batch: {0}")]
+    #[error("invalid record batch: {0}")]
     Batch(#[from] wire::kafka::BatchError),
 }
 
@@ -48,7 +48,8 @@ fn explained(code: ErrorCode, message: Option<&str>) -> String {
     match (message, code) {
         (Some(message), _) => format!(": {message}"),
         (None, TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
-            ": this user lacks a right; `flotilla acl missing` shows an admin which".to_owned()
+            ": permission denied; an administrator can list the missing permissions with `flotilla acl missing`"
+                .to_owned()
         }
         (None, _) => String::new(),
     }

@@ -17,9 +17,9 @@ use super::Error;
 
 pub(super) const CLIENT_ID: &str = "flotilla";
 const NOT_KAFKA: &str =
-    "no Kafka answer came. The Kafka port is 9092 by default; a cluster that requires TLS needs --ca";
-const NO_TLS: &str = "the port does not answer in TLS: has its node a certificate?";
-const NO_LOGIN: &str = "it serves no client without a login: give --user";
+    "no Kafka response was received. Check the port (9092 by default), and use --ca if the cluster requires TLS";
+const NO_TLS: &str = "the port did not complete a TLS handshake: check that the node has a certificate";
+const NO_LOGIN: &str = "the cluster requires authentication: use --user";
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
 
 /// Offered versions by API key.
@@ -42,7 +42,7 @@ impl Credentials {
         let plain = TcpNet.connect(address).await?;
         let Some(tls) = &self.tls else { return Ok(plain) };
         tls.connect(plain, address).await.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => io::Error::new(error.kind(), format!("TLS fails: {error}")),
+            io::ErrorKind::InvalidData => io::Error::new(error.kind(), format!("TLS handshake failed: {error}")),
             _ => io::Error::other(NO_TLS),
         })
     }
@@ -106,7 +106,7 @@ impl Opened {
         let answer = answer.map_err(|error| impostor(error.to_string()))?;
 
         if self.authenticate(answer.message.into()).await? != answer.expected {
-            return Err(impostor("the server does not know the password".to_owned()));
+            return Err(impostor("the server's SCRAM signature is invalid".to_owned()));
         }
         Ok(())
     }

@@ -114,7 +114,10 @@ impl Member {
         match self.client.send_commit(&request).await {
             Ok(()) => self.committed.clone_from(positions),
             Err(error) if is_fenced(&error) => {
-                eprintln!("warning: group {} refused a commit ({error}): records may come again", self.group);
+                eprintln!(
+                    "warning: group {} rejected an offset commit ({error}): records may be delivered again",
+                    self.group
+                );
                 self.next_heartbeat = Instant::now();
             }
             Err(error) => return Err(error),

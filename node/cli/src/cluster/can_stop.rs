@@ -43,8 +43,8 @@ pub async fn run(address: &str, options: &Options, format: Format) -> anyhow::Re
     print(format, &answer, |answer| show(answer, options.node))?;
     if !answer.safe && !options.ignore_unavoidable && answer.risks.iter().any(|risk| risk.unavoidable) {
         eprintln!(
-            "Waiting cannot help one or two replicas. Add some with `flotilla topic alter NAME --replication 3`, or \
-             accept that they stop with `--ignore-unavoidable`."
+            "Waiting does not help partitions with only one or two replicas. Add replicas with `flotilla topic \
+             alter NAME --replication 3`, or accept the downtime with `--ignore-unavoidable`."
         );
     }
     Ok(if answer.safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -59,8 +59,8 @@ async fn ask(address: &str, options: &Options) -> anyhow::Result<CanStop> {
 fn show(answer: &CanStop, node: u32) -> String {
     let verdict = match answer.safe {
         true if answer.risks.is_empty() => return format!("safe: node {node} can stop\n"),
-        true => format!("safe: node {node} can stop; these have too few replicas, and stop with it\n"),
-        false => format!("unsafe: without node {node} these have no majority in sync\n"),
+        true => format!("safe: node {node} can stop; these partitions have too few replicas and will be unavailable\n"),
+        false => format!("unsafe: without node {node} these partitions have no majority in sync\n"),
     };
     let row = |risk: &RiskView| {
         [format!("{}-{}", risk.topic, risk.partition), risk.left.to_string(), risk.needed.to_string()]

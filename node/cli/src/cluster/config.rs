@@ -115,7 +115,7 @@ async fn change(address: &str, change: SettingsChange, format: Format) -> anyhow
         }
     }
     print(format, &changed, |changed| {
-        let verdict = if change.dry_run { "nothing was changed; this would be:\n" } else { "" };
+        let verdict = if change.dry_run { "nothing was changed; the command would make these changes:\n" } else { "" };
         if changed.is_empty() { "nothing to change\n".to_owned() } else { verdict.to_owned() + &history(changed) }
     })
 }

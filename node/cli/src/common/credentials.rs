@@ -111,7 +111,7 @@ impl Login {
 
     fn tls(&self) -> anyhow::Result<tls::Client> {
         let system = SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists());
-        let ca = self.ca.clone().or(system).context("this machine trusts no CA: give --ca")?;
+        let ca = self.ca.clone().or(system).context("no system CA certificates were found: use --ca")?;
         let ca = Pem::read(&ca).context("--ca")?;
         let identity = self.cert.as_ref().map(|both| Identity::read(both, both)).transpose().context("--cert")?;
         let client = tls::Client::new(&ca, identity.as_ref()).context("--ca")?;
@@ -128,7 +128,7 @@ impl Login {
         match (&self.password_file, &self.password) {
             (Some(file), _) => Ok(Secret::new(first_line(&read_text(file)?))),
             (None, Some(password)) => Ok(Secret::new(password)),
-            (None, None) => bail!("--user needs its password, in {PASSWORD} or by --password-file"),
+            (None, None) => bail!("--user requires a password: set {PASSWORD} or use --password-file"),
         }
     }
 }

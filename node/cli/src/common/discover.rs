@@ -25,8 +25,10 @@ impl Nodes {
         let others = others.map(|node| node.addresses.admin.clone()).collect();
         found.add(others).await;
         for node in cluster.nodes.iter().filter(|node| !found.addresses.contains_key(&node.id)) {
-            found.silent +=
-                &format!("\n  node {} does not answer at {}; --admin takes a list", node.id, node.addresses.admin);
+            found.silent += &format!(
+                "\n  node {} does not respond at {}; list each node's address in --admin",
+                node.id, node.addresses.admin
+            );
         }
         Ok(found)
     }

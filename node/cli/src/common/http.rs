@@ -19,9 +19,10 @@ use serde_json::Value;
 use super::{credentials, output};
 use crate::client::connect_hint;
 
-const LOGIN_HINT: &str = "log in with --user, or with --token-file and the admin.token in a node's data folder";
-const TOKEN_HINT: &str = "until the node reaches a majority, it serves only its owner: on its machine, use \
-    --token-file with the admin.token in its data folder";
+const LOGIN_HINT: &str =
+    "authenticate with --user, or with --token-file and the admin.token file in a node's data directory";
+const TOKEN_HINT: &str = "until the node reaches a quorum, it accepts only its node token: on the node's machine, \
+    use --token-file with the admin.token file in the data directory";
 /// The exit code of a list that may lack rows.
 const EXIT_INCOMPLETE: u8 = 3;
 const DEFAULT_PORT: u16 = 9640;
@@ -56,7 +57,7 @@ impl Response {
         ensure!(!matches!(self.status, 401 | 403), NotAllowed(failure(self.status, &self.body)));
         ensure!(!is_unsure(self.status, &self.body), NotCaughtUp(failure(self.status, &self.body)));
         ensure!(self.status == 200, failure(self.status, &self.body));
-        serde_json::from_str(&self.body).context("the answer is not the JSON that was expected")
+        serde_json::from_str(&self.body).context("the response does not contain the expected JSON")
     }
 
     /// Says what the list lacks, if anything, and returns the exit code of its command.
@@ -132,7 +133,7 @@ pub async fn choose(list: &str) -> anyhow::Result<String> {
             Err(error) => failures += &format!("\n  {error:#}"),
         }
     }
-    unready.ok_or_else(|| anyhow!("no node answers{failures}"))
+    unready.ok_or_else(|| anyhow!("no node is reachable{failures}"))
 }
 
 /// One entry of a list. With `#ID` at its end it counts only while the node there belongs to that cluster.
@@ -146,7 +147,7 @@ pub struct Address {
 pub fn parse(list: &str) -> anyhow::Result<Vec<Address>> {
     let list = credentials::admin_list(list);
     let entries: Vec<&str> = list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
-    ensure!(!entries.is_empty(), "the admin address is empty: give one such as 127.0.0.1:{DEFAULT_PORT}");
+    ensure!(!entries.is_empty(), "the admin address is empty: specify an address such as 127.0.0.1:{DEFAULT_PORT}");
     entries.into_iter().map(Address::parse).collect()
 }
 
@@ -157,16 +158,13 @@ impl Address {
         let host = rest.trim_end_matches('/');
         match scheme.to_ascii_lowercase().as_str() {
             "http" | "https" => {}
-            _ => bail!("the admin port speaks http, not {scheme}; its number is {DEFAULT_PORT} by default"),
+            _ => bail!("the admin address must use http or https, not {scheme}; the default port is {DEFAULT_PORT}"),
         }
         ensure!(
             !host.contains(['/', '@', ' ']),
-            "an admin address is host:port, without path or user; put commas between several"
+            "an admin address must be host:port, without path or user; separate several addresses with commas"
         );
-        ensure!(
-            host.parse::<u16>().is_err(),
-            "the admin address {host} lacks its host: did you mean 127.0.0.1:{host}?"
-        );
+        ensure!(host.parse::<u16>().is_err(), "the admin address {host} has no host: did you mean 127.0.0.1:{host}?");
         let has_port = host.contains(':') && !host.ends_with(']');
         Ok(Self { host_port: if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") }, cluster })
     }
@@ -200,7 +198,7 @@ async fn request(
     body: Option<&Value>,
     within: Duration,
 ) -> anyhow::Result<hyper::Response<Bytes>> {
-    ensure!(!has_empty_name(path), "a name is empty: if a variable of the shell gives it, check that it is set");
+    ensure!(!has_empty_name(path), "a name is empty: if you used a shell variable, check that it is set");
     let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
     let request = credentials::authorization(host)
         .into_iter()
@@ -209,9 +207,9 @@ async fn request(
         Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
         None => request.body(String::new()),
     };
-    let request = request.with_context(|| format!("{}{path} is no valid URL", url(host)))?;
+    let request = request.with_context(|| format!("{}{path} is not a valid URL", url(host)))?;
     let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
-    response.map_err(|_| anyhow!("{}{path}: no answer within {within:?}", url(host)))?
+    response.map_err(|_| anyhow!("{}{path}: no response within {within:?}", url(host)))?
 }
 
 /// Such a path has no route, or the route of something else.
@@ -229,11 +227,14 @@ async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper:
     // The task ends when the response is read or dropped.
     tokio::spawn(connection);
     let response = sender.send_request(request).await.map_err(|error| {
-        anyhow!("{host} gave no HTTP answer ({error}): is it a Kafka, AMQP or peer port? The admin port is {DEFAULT_PORT} by default")
+        anyhow!(
+            "{host} sent no HTTP response ({error}): is it a Kafka, AMQP or peer port? The admin port is \
+             {DEFAULT_PORT} by default"
+        )
     })?;
     let (head, body) = response.into_parts();
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-    let body = body.map_err(|error| anyhow!("the answer of {} was cut off: {error}", url(host)))?;
+    let body = body.map_err(|error| anyhow!("the response from {} is incomplete: {error}", url(host)))?;
     Ok(hyper::Response::from_parts(head, body.to_bytes()))
 }
 

@@ -48,7 +48,7 @@ impl Child {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("cannot start node {id}"))?;
-        let pid = process.id().context("the process ended at once")?;
+        let pid = process.id().context("the node's process exited immediately")?;
         let (orders, inbox) = mpsc::unbounded_channel();
         tokio::spawn(attend(id, pid, process, inbox, exits));
         Ok(Self { pid, orders })

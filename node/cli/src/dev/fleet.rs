@@ -172,8 +172,8 @@ impl Fleet {
                 // Record the exit, or stopping the fleet would wait for this child.
                 self.exit(&exit);
                 let is_refused = exit.status.as_ref().is_ok_and(|status| status.code() == Some(FOLDER_REFUSED.into()));
-                let hint = if is_refused { "\nIf the node has left the cluster, --nodes starts fewer." } else { "" };
-                anyhow::bail!("node {} ended before the cluster was ready; the end of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
+                let hint = if is_refused { "\nIf the node was removed, start fewer nodes with --nodes." } else { "" };
+                anyhow::bail!("node {} exited before the cluster was ready; last lines of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
             }
         }
         self.nodes.iter_mut().for_each(|node| node.state = State::Up);

@@ -22,11 +22,11 @@ pub fn check(options: &Options) -> Result<(), String> {
     for (flag, first) in uses.into_iter().chain(optional.into_iter().filter_map(|(flag, first)| Some((flag, first?)))) {
         for index in 0..options.nodes() {
             let Some(port) = first.checked_add(index) else {
-                return Err(format!("{flag} {first} leaves no room for {} nodes", options.nodes()));
+                return Err(format!("{flag} {first} is too high: {} nodes need consecutive ports", options.nodes()));
             };
             let node = index + 1;
             if let Some(other) = taken.insert(port, flag) {
-                let _ = write!(text, "\n  port {port} of node {node} ({flag}) is one of {other} too");
+                let _ = write!(text, "\n  port {port} of node {node} ({flag}) is also used by {other}");
             }
             match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
                 Ok(_) => {}

@@ -34,21 +34,21 @@ pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let all = futures::future::join_all(admins.iter().map(|admin| node(admin)));
     let are_ready = tokio::select! {
         waited = tokio::time::timeout(READY_TIMEOUT, all) => waited.is_ok(),
-        () = secret_is_missed(admins) => bail!("this cluster requires logins: give its nodes --set cluster.secret=..."),
+        () = secret_is_missed(admins) => bail!("this cluster requires authentication: add --set cluster.secret=..."),
     };
     check_members(admins).await?;
     if !are_ready {
         bail!("not every node was ready within {} s{}", READY_TIMEOUT.as_secs(), reasons(admins).await);
     }
     if is_closed(&admins.join(",")).await {
-        output::note("this cluster requires TLS or logins: its nodes are ready, and no probe or load is sent");
+        output::note("this cluster requires TLS or authentication: its nodes are ready, and no probe or load is sent");
         return Ok(());
     }
 
     let nodes_ms = started.elapsed().as_millis() as u64;
     probe(client, admins.len()).await.context("the produce-consume probe failed")?;
     let probe_ms = started.elapsed().as_millis() as u64 - nodes_ms;
-    tracing::info!(nodes_ms, probe_ms, "nodes and probe");
+    tracing::info!(nodes_ms, probe_ms, "the nodes are ready and the produce-consume probe succeeded");
     Ok(())
 }
 
@@ -73,7 +73,7 @@ async fn check_members(admins: &[String]) -> anyhow::Result<()> {
         return Ok(());
     };
     let last = cluster.nodes.iter().map(|node| node.id.0 as usize).max().unwrap_or(0);
-    ensure!(last <= admins.len(), "node {last} belongs to this cluster and was not started: give --nodes {last}");
+    ensure!(last <= admins.len(), "node {last} belongs to this cluster and was not started: use --nodes {last}");
     Ok(())
 }
 
@@ -93,18 +93,18 @@ async fn probe(client: &Client, nodes: usize) -> anyhow::Result<()> {
     let replication = i16::try_from(nodes.min(3)).unwrap_or(1);
     match client.create_topic(PROBE_TOPIC, 1, replication, &[]).await {
         Ok(()) | Err(Error::Code { code: ErrorCode::TopicAlreadyExists, .. }) => {}
-        Err(error) => return Err(error).context("create a topic"),
+        Err(error) => return Err(error).context("cannot create the probe topic"),
     }
-    client.partitions(PROBE_TOPIC, false).await.or_else(ignore_unknown).context("find its leader")?;
+    client.partitions(PROBE_TOPIC, false).await.or_else(ignore_unknown).context("cannot find the leader")?;
     let clock = SystemClock::new();
     let value = format!("probe of {}", clock.wall_ms());
-    let mut producer = Producer::new(client.clone(), READY_TIMEOUT).await.context("take a producer id")?;
+    let mut producer = Producer::new(client.clone(), READY_TIMEOUT).await.context("cannot get a producer id")?;
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(clock.wall_ms(), None, Some(value.as_bytes()));
-    let offset = producer.send(PROBE_TOPIC, 0, batch).await.context("produce")?;
-    let read = read_back(client, offset).await.context("consume")?;
-    ensure!(read == value.as_bytes(), "another record was read than was written at offset {offset}");
-    client.delete_topic(PROBE_TOPIC).await.context("remove the topic")?;
+    let offset = producer.send(PROBE_TOPIC, 0, batch).await.context("cannot produce")?;
+    let read = read_back(client, offset).await.context("cannot consume")?;
+    ensure!(read == value.as_bytes(), "the record read at offset {offset} differs from the record written");
+    client.delete_topic(PROBE_TOPIC).await.context("cannot delete the probe topic")?;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use crate::output::bytes;
 use crate::{get, terminal};
 
 const REDRAW: Duration = Duration::from_millis(250);
-const KEYS: &str = "keys: [l]oad on/off  [k]ill the busiest node  [r]estart what is down\n      [1-5] kill or restart that node  [q]uit\n";
+const KEYS: &str = "keys: [l]oad on/off  [k]ill the busiest node  [r]estart stopped nodes\n      [1-5] kill or restart that node  [q]uit\n";
 const HISTORY: usize = 8;
 /// How long the load runs before the first kill.
 const LOAD_LEAD: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ impl Screen {
             Event::Killed { id } => format!("node {id} was killed by SIGKILL"),
             Event::Restarted { id, pid } => format!("node {id} is back and caught up (pid {pid})"),
             Event::Stopped { id } => format!("node {id} stopped"),
-            Event::Exited { id, log, .. } => format!("node {id} died by itself; see {}", log.display()),
+            Event::Exited { id, log, .. } => format!("node {id} exited unexpectedly; see {}", log.display()),
             Event::Refused { command, reason } => format!("{command}: {reason}"),
         };
         self.note(text);
@@ -166,7 +166,7 @@ impl Screen {
             return self.order(Order::Kill(id), fleet);
         }
         self.toggle_load();
-        self.note(format!("node {id} is killed in {} s, so that there is a load to disturb", LOAD_LEAD.as_secs()));
+        self.note(format!("node {id} will be killed in {} s, after the load has started", LOAD_LEAD.as_secs()));
         self.victim = Some((Instant::now() + LOAD_LEAD, id));
     }
 
@@ -259,7 +259,7 @@ impl Screen {
             _ if self.quitting => {}
             _ => {
                 text += &format!(
-                    "NO MAJORITY: {} of {} nodes run, so writes wait. Press r to restart the rest.\n\n",
+                    "NO MAJORITY: {} of {} nodes are up, so writes wait. Press r to restart the rest.\n\n",
                     running.len(),
                     rows.len()
                 )

@@ -161,7 +161,8 @@ pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
         match trimmed.history_bytes_after {
             0 => format!("freed {freed}\n"),
             left => format!(
-                "freed {freed}; {} lie behind unsettled messages, and compaction frees them if they are half the log\n",
+                "freed {freed}; {} cannot be freed yet because older messages are not acknowledged; compaction \
+                 frees this space when it is half of the log\n",
                 bytes(left)
             ),
         }
@@ -200,7 +201,7 @@ pub async fn redrive(at: At<'_>, redrive: Redrive) -> anyhow::Result<()> {
     }
     print(at.format, &all, |all| {
         let Some(Redriven { before, after, moved, stayed }) = all else { return String::new() };
-        let stays = stayed.iter().map(|(why, count)| format!("{count} stay: {why}\n"));
+        let stays = stayed.iter().map(|(why, count)| format!("{count} not redriven: {why}\n"));
         format!("{moved} moved\n{}{}", stays.collect::<String>(), before_and_after(before, after))
     })
 }

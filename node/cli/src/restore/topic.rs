@@ -114,7 +114,8 @@ pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
 fn warn(saved: &Saved, target: &Target) {
     if let Some(queue) = saved.image.queue_of_topic(saved.topic.id) {
         output::warn(format!(
-            "the topic held queue {}; its messages return as records, settled ones too, but not the queue",
+            "the topic stored queue {}; its messages are restored as records, including acknowledged messages, \
+             but the queue itself is not restored",
             queue.name
         ));
     }
@@ -123,7 +124,7 @@ fn warn(saved: &Saved, target: &Target) {
         output::warn(TORN_WARNING);
     }
     if target.replication == -1 {
-        output::warn("the cluster has too few nodes for the topic's replicas, so it gets the default number");
+        output::warn("the cluster has too few nodes for the topic's replication factor, so the default is used");
     }
 }
 
@@ -138,10 +139,12 @@ impl Saved {
         let topic = match (image.any_topic(name), queue.and_then(|queue| image.topic_by_id(queue.topic))) {
             (Some(topic), _) => topic.clone(),
             (None, Some(topic)) if is_stream => topic.clone(),
-            (None, Some(topic)) => bail!("the backup has no topic {name}; the queue of that name is in {}", topic.name),
-            (None, None) => bail!("the backup has no topic {name}; its manifest.json names all partitions"),
+            (None, Some(topic)) => {
+                bail!("the backup has no topic {name}; the queue of that name is in topic {}", topic.name)
+            }
+            (None, None) => bail!("the backup has no topic {name}; its manifest.json lists all partitions"),
         };
-        ensure!(!topic.is_internal(), "topic {name} is internal, and returns only with the whole cluster");
+        ensure!(!topic.is_internal(), "topic {name} is internal, and can be restored only with the whole cluster");
 
         let saved = Self { folder, manifest, image, topic };
         let is_deleted = saved.manifest.deleted.iter().any(|group| saved.has(*group));
@@ -149,7 +152,10 @@ impl Saved {
         if !saved.manifest.parts.keys().any(|group| saved.has(*group)) {
             match saved.left_out().values().next() {
                 Some(part) => bail!("the backup is partial, and lacks {part}"),
-                None => bail!("the backup has no records of {name}: it was just created, or held an exclusive queue"),
+                None => bail!(
+                    "the backup has no records of {name}: the topic had just been created, or \
+                     stored an exclusive queue"
+                ),
             }
         }
         Ok(saved)
@@ -166,13 +172,13 @@ impl Saved {
             return Ok(None);
         }
         let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
-        let reading = terminal::spinner("looking for what has aged")?;
+        let reading = terminal::spinner("checking for expired data")?;
         let expired = self.folder.expired(&self.manifest, &self.image, &self.topic, soon_ms)?;
         drop(reading);
         if let Some(ExpiredRecords { retention_ms, records, .. }) = &expired {
             output::warn(format!(
-                "topic {name} (retention.ms={retention_ms}) loses up to {} at once or within the hour; \
-                 --keep-expired keeps them",
+                "topic {name} (retention.ms={retention_ms}) loses up to {} immediately or within an hour; use \
+                 --keep-expired to keep them",
                 output::counted(*records, "record")
             ));
         }
@@ -225,8 +231,9 @@ impl Target {
         let name = &self.name;
         match error {
             Error::Code { code: ErrorCode::TopicAlreadyExists, .. } => anyhow!(
-                "topic {name} exists, and a restore writes only to a new topic: choose a free name with --as NAME, \
-                 or delete what an interrupted restore has left with `flotilla topic rm {name}`"
+                "topic {name} exists, and a restore writes only to a new topic: choose another name with --as \
+                 NAME. If the topic is left from an interrupted restore, delete it with `flotilla topic rm \
+                 {name}`"
             ),
             error => anyhow!(error).context(format!("topic {name} cannot be created")),
         }
@@ -274,8 +281,8 @@ impl Target {
         if loader.has_user_ids && self.client.may_log_in() {
             loader.bar.suspend(|| {
                 output::warn(
-                    "the backup has messages with a user_id; where logins are required, those of other users have \
-                     lost it, unless you have the role admin or the tag impersonator",
+                    "the backup has messages with a user_id; if the cluster requires authentication, the user_id \
+                     of other users' messages was removed, unless you have the admin role or the impersonator tag",
                 );
             });
         }

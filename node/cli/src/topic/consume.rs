@@ -59,7 +59,7 @@ pub struct Consume {
 pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Result<()> {
     let topic = &options.name;
     let start = match (options.start, options.last) {
-        (Some(_), Some(_)) => bail!("--last and --start both say where to start: give one"),
+        (Some(_), Some(_)) => bail!("--last and --start both set the start position: use only one"),
         (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(SeekTo::Start)),
     };
     for (word, position) in [("from", Some(start)), ("until", options.until)] {
@@ -76,7 +76,9 @@ pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Re
     let printer = Printer::new(topic, format, &options.layout);
     let reader = Reader { client: &client, topic, printer, left: options.count.unwrap_or(u64::MAX), positions, ends };
     match &options.group {
-        Some(group) => in_group(reader, group).await.with_context(|| format!("as a member of group {group}")),
+        Some(group) => {
+            in_group(reader, group).await.with_context(|| format!("cannot consume as a member of group {group}"))
+        }
         None => until_interrupted(alone(reader)).await,
     }
 }
@@ -125,7 +127,7 @@ async fn follow_assignments(reader: &mut Reader<'_>, member: &mut Member, starts
             reader.positions.clear();
             reader.positions = member.resume(starts).await?;
             if assigned.is_empty() {
-                eprintln!("waiting for partitions: other members of the group have them all");
+                eprintln!("waiting for partitions: all are assigned to other members of the group");
             } else {
                 eprintln!("reading partitions {}", list(&assigned));
             }

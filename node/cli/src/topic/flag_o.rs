@@ -40,5 +40,5 @@ impl TypedValueParser for Parser {
 fn position(text: &str) -> Result<Value, String> {
     let position =
         if text.starts_with("e@") { whence(&text[1..]).map(Value::Until) } else { whence(text).map(Value::Start) };
-    position.map_err(|why| format!("it is neither table nor json, and as a position: {why}"))
+    position.map_err(|why| format!("the value is not table, json or a valid position: {why}"))
 }

@@ -85,7 +85,7 @@ struct Framing {
 fn compression() -> impl clap::builder::TypedValueParser<Value = Compression> {
     use clap::builder::{PossibleValuesParser, TypedValueParser};
     let names = PossibleValuesParser::new(["none", "gzip", "snappy", "lz4", "zstd"]);
-    names.try_map(|name| Compression::from_name(&name).ok_or("this codec is not known"))
+    names.try_map(|name| Compression::from_name(&name).ok_or("unknown compression codec"))
 }
 
 pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Result<()> {
@@ -114,7 +114,7 @@ pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Re
 /// A bar for a file, a counter for a pipe, a hint for a person who types. Only a terminal shows them.
 fn progress(file: &Path) -> anyhow::Result<ProgressBar> {
     if file == Path::new("-") && std::io::stdin().is_terminal() {
-        eprintln!("Type one record a line; Ctrl-D ends.");
+        eprintln!("Type one record per line. Press Ctrl-D to finish.");
         return Ok(ProgressBar::hidden());
     }
     let (bar, template) = match file.metadata() {
@@ -194,11 +194,14 @@ impl Session<'_> {
             eprintln!("skipped {}; --keep-blank writes them", counted(blank, "blank line"));
         }
         if keyless > 0 && !self.separator.is_empty() {
-            eprintln!("warning: {keyless} of {lines} had no key: '{}' is not in them", self.separator.escape_ascii());
+            eprintln!(
+                "warning: {keyless} of {lines} had no key: the separator '{}' was not found",
+                self.separator.escape_ascii()
+            );
         }
         if not_utf8 > 0 {
-            eprintln!("warning: {not_utf8} of {lines} had bytes that are not UTF-8, which stay as they are");
-            eprintln!("  For binary input give --whole or --raw; convert Latin-1 with iconv.");
+            eprintln!("warning: {not_utf8} of {lines} had bytes that are not UTF-8, which were written unchanged");
+            eprintln!("  For binary input, use --whole or --raw; convert Latin-1 with iconv.");
         }
     }
 }

@@ -18,7 +18,10 @@ const POLL: Duration = Duration::from_millis(200);
 /// Changes the replication factor of `topic` to `replicas`.
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
     client.partitions(topic, false).await?;
-    ensure!(client.reassigning(topic).await? == 0, "replicas of {topic} are moving: try again when they have arrived");
+    ensure!(
+        client.reassigning(topic).await? == 0,
+        "replicas of {topic} are moving: try again when the reassignment has finished"
+    );
     let moves = plan(&current_fleet(client).await?, topic, replicas)?;
     if replicas == 2 {
         warn(topic);
@@ -31,7 +34,7 @@ pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> 
     if wait {
         return arrival(client, topic).await;
     }
-    eprintln!("this goes on in the background: flotilla topic describe {topic}");
+    eprintln!("the reassignment continues in the background: see `flotilla topic describe {topic}`");
     Ok(())
 }
 
@@ -59,7 +62,7 @@ pub async fn raise_all(client: &Client, wait: bool) -> anyhow::Result<Vec<String
             arrival(client, topic).await?;
         }
     } else if !topics.is_empty() {
-        eprintln!("this goes on in the background: flotilla operation ls");
+        eprintln!("the reassignment continues in the background: see `flotilla operation ls`");
     }
     Ok(Vec::from_iter(topics))
 }

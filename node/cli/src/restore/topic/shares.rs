@@ -31,8 +31,8 @@ impl ShareStarts {
                 let each =
                     Vec::from_iter(starts.iter().map(|(index, offset)| format!("{offset} in partition {index}")));
                 output::warn(format!(
-                    "share group {group} was not moved to its offsets in {topic} ({error}). They are {}: stop its \
-                     members, and set them with `flotilla group reset`",
+                    "cannot restore the offsets of share group {group} in {topic} ({error}). The offsets are {}: \
+                     stop the group's members, and set the offsets with `flotilla group reset`",
                     each.join(", ")
                 ));
             }

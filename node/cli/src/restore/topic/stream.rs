@@ -41,13 +41,16 @@ type SavedLog = Replay<BufReader<File>>;
 /// Returns false, after a warning and without any change, if the cluster can take the records only as a topic.
 pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> anyhow::Result<bool> {
     let is_strings = old.is_strings();
-    ensure!(!is_strings || options.new_name.is_none(), "a cluster has one log of Redis' strings: leave out --as");
+    ensure!(
+        !is_strings || options.new_name.is_none(),
+        "Redis strings cannot be restored under another name: omit --as"
+    );
     let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
     let reading = terminal::spinner("reading")?;
     let mut log = saved.folder.replay(group)?;
     drop(reading);
-    ensure!(!log.machine().stream().is_loading(), "{} was itself being restored: use another backup", old.name);
-    ensure!(!log.machine().stream().has_expired(), "{} had just expired: use an earlier backup", old.name);
+    ensure!(!log.machine().stream().is_loading(), "{} was backed up mid-restore: use another backup", old.name);
+    ensure!(!log.machine().stream().has_expired(), "{} had already expired: use an earlier backup", old.name);
 
     let client = client_of(&options.bootstrap.bootstrap);
     let cluster_id = client.metadata(Some(&[]), false).await?.cluster_id;
@@ -143,14 +146,14 @@ async fn preview(
         post(admin, ROUTE, &json!(request)).await
     };
     let why = match asked.await {
-        Err(error) => format!("{error:#}; --admin names the admin port"),
+        Err(error) => format!("{error:#}; use --admin to specify the admin address"),
         Ok(response) => match (response.json(), response.status) {
             (Ok(plan), _) => return Ok(Some(plan)),
             (Err(_), 404) => OLDER_NODE.to_owned(),
             (Err(error), 401 | 403 | 412) => format!("{error:#}"),
             (Err(error), 409) if !old.is_strings() => bail!(
-                "{error:#}: choose a free name with --as NAME, or delete what an interrupted restore has left with \
-                 `flotilla topic rm {}`",
+                "{error:#}: choose another name with --as NAME. If the stream is left from an interrupted \
+                 restore, delete it with `flotilla topic rm {}`",
                 topic_name(&request.stream.vhost, &request.stream.name)
             ),
             (Err(error), _) => return Err(error.context(format!("{} cannot be created", request.stream.name))),
@@ -161,9 +164,9 @@ async fn preview(
 
 /// Warns that the records return as a topic. Strings never do, since the topic's readers would see every key.
 fn fall_back(old: &StreamDeclaration, why: &str) -> anyhow::Result<()> {
-    ensure!(!old.is_strings(), "Redis' strings cannot be restored: {why}");
+    ensure!(!old.is_strings(), "Redis strings cannot be restored: {why}");
     let lost = if old.rules.is_some() { "sequences, config and consumers" } else { "ids and groups" };
-    output::warn(format!("{} {} returns as a plain topic, without its {lost}: {why}", old.kind(), old.name));
+    output::warn(format!("{} {} is restored as a plain topic, without its {lost}: {why}", old.kind(), old.name));
     Ok(())
 }
 
@@ -191,7 +194,8 @@ fn warn_of_ttl(options: &Options, new: &StreamDeclaration, log: &SavedLog) {
     match (new.is_strings(), options.keep_expired) {
         (true, true) => output::warn(STRINGS_WARNING),
         (false, false) if ends_soon => output::warn(format!(
-            "a TTL ends {}, or messages in it, at once or within the hour; --keep-expired lifts the TTLs",
+            "a TTL will expire {}, or messages in it, immediately or within an hour; use \
+             --keep-expired to remove the TTLs",
             new.name
         )),
         _ => {}
@@ -216,14 +220,19 @@ impl Loader<'_> {
             filled = self.fill(log) => filled,
             _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted")),
         };
-        filled.with_context(|| format!("the stream is incomplete, and sealed; {remedy}"))?;
+        filled.with_context(|| format!("the stream is incomplete and remains sealed; {remedy}"))?;
 
         let mut contents = log.machine().contents();
         if lifts_deadlines {
             contents.lift_deadlines();
         }
         let ended = self.send(LoadStep::End(contents)).await;
-        ended.with_context(|| format!("the stream is whole if it can be read; if it is sealed, {remedy}"))?;
+        ended.with_context(|| {
+            format!(
+                "the end of the restore was not confirmed. If you can read the stream, it is complete; if it \
+                 is sealed, {remedy}"
+            )
+        })?;
 
         // The loaded cursor of a share group is closed, unless that group still exists and learns of the stream.
         if let Some(target) = &self.target {

@@ -78,7 +78,7 @@ fn part(letter: char) -> Result<Part, String> {
         'S' => Part::ValueLength,
         'R' => Part::BinaryValueLength,
         'h' => Part::Headers,
-        _ => return Err(format!("%{letter} is not known; there are %s %v %S %R %k %K %h %t %p %o %T and %%")),
+        _ => return Err(format!("unknown placeholder %{letter}; use %s %v %S %R %k %K %h %t %p %o %T or %%")),
     })
 }
 

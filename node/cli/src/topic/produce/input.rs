@@ -27,7 +27,7 @@ pub fn open(path: &Path, topic: &str) -> anyhow::Result<Box<dyn Read + Send>> {
         return Ok(Box::new(io::stdin()));
     }
     let name = path.display();
-    ensure!(!path.is_dir(), "'{name}' is a folder, not a file");
+    ensure!(!path.is_dir(), "'{name}' is a directory, not a file");
     match File::open(path) {
         Ok(file) => Ok(Box::new(file)),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -59,7 +59,7 @@ impl Splitter {
     }
 
     fn read(&self, input: impl Read, mut emit: impl FnMut(Lines) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let not_text = |error: TextError| anyhow!("{error}, or give --raw for binary input");
+        let not_text = |error: TextError| anyhow!("{error}, or use --raw for binary input");
         let mut input = io::BufReader::with_capacity(PIECE_BYTES, input);
         // A terminal reports its end only once.
         let mut pieces = std::iter::from_fn(|| next_piece(&mut input).transpose()).fuse();
@@ -90,7 +90,7 @@ impl Splitter {
         }
         let last = self.trim(rest);
         if self.reads_text_lines() && !has_lines && str::from_utf8(&last).is_ok_and(|text| text.contains('\r')) {
-            bail!("the lines end with a carriage return alone: give -D '\\r', or --whole for one record");
+            bail!("the lines end with a carriage return alone: use -D '\\r', or --whole for one record");
         }
         emit(vec![last])
     }

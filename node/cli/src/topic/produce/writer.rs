@@ -64,7 +64,7 @@ impl<'a> Writer<'a> {
         let is_new = known.is_ok_and(|known| known.topics.iter().all(|topic| topic.partitions.is_empty()));
         let partitions = client.chosen_partitions(&options.name, options.partition.as_slice(), true).await?;
         if is_new {
-            output::warn(format!("there was no topic {}, so it was created", options.name));
+            output::warn(format!("topic {} did not exist, so it was created", options.name));
         }
 
         // A client may be allowed to write and not to read the configuration: then the broker alone checks sizes.
@@ -138,7 +138,7 @@ impl<'a> Writer<'a> {
             }
             Some(error) if first == last => Err(error).context(format!("stopped at line {first}")),
             Some(error) => {
-                Err(error).context(format!("stopped in lines {first} to {last}, of which some may be written"))
+                Err(error).context(format!("stopped in lines {first} to {last}, some of which may have been written"))
             }
         }
     }
@@ -160,7 +160,7 @@ impl<'a> Writer<'a> {
         let topic = &self.options.name;
         anyhow!(
             "line {line} is too large for topic {topic}, whose {LIMIT} is {}\n  \
-            The lines before it are written. Go on from line {}, compress with -z zstd,\n  \
+            The lines before it were written. Continue from line {}, compress with -z zstd,\n  \
             or raise the limit: flotilla topic alter {topic} --set {LIMIT}=SIZE",
             self.limit,
             line + 1,
