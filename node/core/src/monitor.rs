@@ -10,6 +10,7 @@ mod health;
 mod history;
 mod jetstream;
 mod lag;
+mod runbook;
 mod sampler;
 mod survey;
 mod transactions;

@@ -40,7 +40,7 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
     let mut awaited = String::new();
     let health = loop {
         let unreached =
-            |error| Health { problems: vec![format!("cannot ask the cluster: {error:#}")], ..Health::default() };
+            |error| Health { problems: vec![format!("cannot query the cluster: {error:#}")], ..Health::default() };
         let health = check(address).await.unwrap_or_else(unreached);
         let Some(problem) = health.problems.first().filter(|_| started.elapsed() < patience) else { break health };
         if *problem != awaited && format == Format::Table {
@@ -98,15 +98,15 @@ async fn probe(cluster_id: &str, id: u32, admin: &str) -> anyhow::Result<()> {
     // One node's token opens no other node, whose probe must then suffice.
     let is_closed = matches!(asked.status, 401 | 403);
     let found = if is_closed { None } else { Some(asked.json::<Cluster>().with_context(|| format!("node {id}"))?) };
-    let advice = "correct its `advertise.admin`";
+    let advice = "correct the setting `advertise.admin`";
     if let Some(Cluster { node_id, .. }) = found {
-        ensure!(node_id == id, "node {node_id} answers at {admin}, the address of node {id}: {advice}");
+        ensure!(node_id == id, "node {node_id} responds at {admin}, the address of node {id}: {advice}");
     }
 
     let answer = get(admin, "/readyz").await.with_context(|| format!("node {id}"))?;
     ensure!(answer.status == 200, "node {id} is not ready: {}", answer.body.trim());
     let is_ours = found.is_none_or(|found| found.cluster_id == cluster_id);
-    ensure!(is_ours, "another cluster answers at {admin}, the address of node {id}: {advice}");
+    ensure!(is_ours, "another cluster responds at {admin}, the address of node {id}: {advice}");
     Ok(())
 }
 

@@ -153,7 +153,7 @@ impl Cluster {
             }
             Ok(_) => names,
             Err(error) => {
-                tracing::info!(%error, "topics were not created");
+                tracing::info!(%error, "automatic topic creation failed");
                 tokio::time::sleep(PAUSE).await;
                 Vec::new()
             }

@@ -29,18 +29,18 @@ pub use roster::{ControllerStart, Roster};
 pub enum Error {
     #[error("node {0} is configured for another cluster")]
     OtherCluster(NodeId),
-    #[error("node {0} is not one of these founders")]
+    #[error("node {0} is not one of the cluster's initial nodes, or has a different bootstrap_expect")]
     NotFounder(NodeId),
-    #[error("node {node} belongs to cluster {cluster} already")]
+    #[error("node {node} already belongs to cluster {cluster}")]
     AlreadyMember { node: NodeId, cluster: String },
     /// The joining node tries again.
-    #[error("this node belongs to no cluster yet")]
+    #[error("this node does not belong to a cluster yet")]
     NoCluster,
     /// The request names another node or folder than the sender's.
-    #[error("a node can join for itself only")]
+    #[error("the join request does not match the node id or data directory of its sender")]
     NotItself,
     /// The joining node tries again.
-    #[error("the registration is not here yet")]
+    #[error("the registration of the joining node has not been replicated to this node yet")]
     NotRegistered,
     #[error(transparent)]
     Controller(#[from] crate::base::Error),

@@ -86,8 +86,8 @@ impl Cluster {
         let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();
         match &silent[..] {
             [] => None,
-            [node] => Some(format!("node {node} does not answer, so its clients are not listed")),
-            nodes => Some(format!("nodes {} do not answer, so their clients are not listed", nodes.join(", "))),
+            [node] => Some(format!("node {node} did not respond, so its clients are not listed")),
+            nodes => Some(format!("nodes {} did not respond, so their clients are not listed", nodes.join(", "))),
         }
     }
 }

@@ -75,7 +75,7 @@ pub enum NotSet {
     /// The controller refuses.
     #[error(transparent)]
     Refused(#[from] controller::Error),
-    #[error("the controller does not answer: {0}")]
+    #[error("the controller did not respond: {0}")]
     Controller(#[from] Error),
     #[error(transparent)]
     Forbidden(#[from] Forbidden),

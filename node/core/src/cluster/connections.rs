@@ -210,7 +210,7 @@ impl RegisteredConnection {
     /// Logs a refusal, which Kafka's protocol cannot even tell its client.
     fn refuse(&self, user: &str, reason: LimitReached) -> LimitReached {
         if let Some(refused) = self.cluster.0.connections.refusals.count(user) {
-            tracing::warn!(refused, %reason, "a client is over its quota");
+            tracing::warn!(refused, %reason, "a client has exceeded its quota");
         }
         reason
     }

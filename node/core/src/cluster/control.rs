@@ -154,7 +154,7 @@ impl Cluster {
             // The sender has checked the level, so this node is about to learn of it.
             Some(Err(ProposeError::Level(_))) => Err(Attempt::Again),
             Some(Err(error)) => Err(Attempt::Unknown(error.to_string())),
-            None => Err(Attempt::Unknown(format!("group {} gave no outcome", GroupId::CONTROLLER))),
+            None => Err(Attempt::Unknown(format!("Raft group {} returned no result", GroupId::CONTROLLER))),
         }
     }
 
@@ -162,8 +162,9 @@ impl Cluster {
     fn admit(&self, command: &Command, bytes: usize, image: &Image, term: u64) -> Result<usize, Outcome> {
         if bytes > limits::COMMAND_BYTES_MAX {
             let most = limits::COMMAND_BYTES_MAX >> 20;
-            return Err(command
-                .refused(&format!("one request may change {most} MiB of the cluster's metadata: send it in parts")));
+            return Err(command.refused(&format!(
+                "one request can change at most {most} MiB of the cluster's metadata: split it into smaller requests"
+            )));
         }
         let mut image_size = self.0.control.image_size.lock();
         if image_size.term != term {
@@ -199,7 +200,10 @@ impl Permit<IdempotentWrite, Cluster> {
             let given = outcome::producer_ids(reply.outcome)?.map_err(|error| Error::Unavailable(error.message))?;
             *block = given.first..given.first + given.count;
         }
-        block.next().map(|id| (id, 0)).ok_or_else(|| Error::Unavailable("an empty block of producer ids".to_owned()))
+        block
+            .next()
+            .map(|id| (id, 0))
+            .ok_or_else(|| Error::Unavailable("the controller allocated no producer ids".to_owned()))
     }
 }
 

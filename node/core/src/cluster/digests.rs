@@ -42,8 +42,9 @@ impl fmt::Display for Difference {
         let Self { group, name, nodes: [one, other], index } = self;
         write!(
             f,
-            "the replicas of {name} (group {group}) on nodes {one} and {other} differ at index {index}: \
-             copy the data folders, then start the node that is wrong with an empty one"
+            "the replicas of {name} (group {group}) on nodes {one} and {other} differ at index {index}: copy \
+             all data directories to a safe place, then start the node that has the wrong data with an empty \
+                   directory"
         )
     }
 }
@@ -141,7 +142,7 @@ impl Cluster {
             let is_mended = matches!(verdicts.get(pair), Some(Verdict::EqualAt(index)) if *index >= difference.index);
             let remains = !is_mended && pair.name(&image).is_some();
             if !remains {
-                tracing::info!(group = pair.group.0, nodes = %label(difference).nodes, "a difference of replicas is gone");
+                tracing::info!(group = pair.group.0, nodes = %label(difference).nodes, "replicas no longer differ");
             }
             remains
         });

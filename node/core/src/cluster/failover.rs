@@ -60,7 +60,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
                 orphan.campaigned = Some(Instant::now());
                 let campaign = if ended { raft.succeed(dead).await } else { raft.elect().await };
                 if let Err(error) = campaign {
-                    tracing::debug!(group = raft.id().0, %error, "no campaign");
+                    tracing::debug!(group = raft.id().0, %error, "cannot start a leader election");
                 }
             }
         }
@@ -87,7 +87,7 @@ pub async fn leave(router: &Router) {
         let to = candidate(router, raft.id(), &status, 0).filter(|_| status.is_leader)?;
         Some(async move {
             if let Err(error) = raft.transfer_leader(to).await {
-                tracing::debug!(group = raft.id().0, %error, "the leadership was not handed over");
+                tracing::debug!(group = raft.id().0, %error, "leadership transfer failed");
             }
         })
     });

@@ -83,7 +83,7 @@ impl Cluster {
                 self.change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await.map(drop)
             };
             if let Err(error) = begun {
-                tracing::debug!(?error, level, "the cluster does not store at its founders' level yet");
+                tracing::debug!(?error, level, "cannot set the initial storage.version; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -128,8 +128,8 @@ impl Cluster {
             return None;
         }
         let message = format!(
-            "{} cannot be {level} yet: node {} has not shown the controller's leader that its build knows that level. Start this \
-             build there, or remove the node with `flotilla node rm`",
+            "{} cannot be {level} yet: the controller cannot confirm that this version is supported by node {}. \
+             Upgrade and start each listed node, or remove it with `flotilla node rm`",
             STORAGE_VERSION.name,
             unready.join(", node ")
         );

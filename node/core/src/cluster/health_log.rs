@@ -53,7 +53,7 @@ impl Cluster {
     /// Logs that a queue did not take a publisher's message.
     pub fn log_nack(&self, why: &dyn Display) {
         if let Some(messages) = self.0.nacks.count(&why.to_string()) {
-            tracing::warn!(%why, messages, "a queue refuses messages: publishers with confirms get basic.nack");
+            tracing::warn!(%why, messages, "a queue is rejecting messages: publishers with confirms get basic.nack");
         }
     }
 
@@ -76,12 +76,12 @@ impl Cluster {
             let was_seen = router.heard_last(node).is_some() || self.controller().is_none();
             if router.is_presumed_alive(node) {
                 if down.remove(&node) {
-                    tracing::info!(node = node.0, "a node is back");
+                    tracing::info!(node = node.0, "a node is reachable again");
                 }
             } else if was_seen && router.is_given_up(node) && down.insert(node) {
                 match router.peer(node).is_some_and(|peer| peer.stopping) {
-                    true => tracing::info!(node = node.0, "a node has stopped in order"),
-                    false => tracing::warn!(node = node.0, address = member.address, "a node is down or cut off"),
+                    true => tracing::info!(node = node.0, "a node has shut down cleanly"),
+                    false => tracing::warn!(node = node.0, address = member.address, "a node is down or unreachable"),
                 }
             }
         }
@@ -93,12 +93,12 @@ impl Cluster {
         let missing: Vec<u32> = missing.iter().flatten().map(|node| node.0).collect();
         if missing.is_empty() {
             if minority.take().is_some() {
-                tracing::info!("this node reaches a majority again");
+                tracing::info!("controller quorum is restored");
             }
         } else if minority.get_or_insert_default().count("minority").is_some() {
             tracing::warn!(
                 ?missing,
-                "this node reaches no majority: writes that need the missing nodes fail until they are back"
+                "controller quorum is lost: writes that need the unreachable nodes fail until those nodes return"
             );
         }
     }

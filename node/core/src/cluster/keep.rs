@@ -46,7 +46,7 @@ impl Cluster {
         let transfers = wanted.into_iter().map(async |(group, to)| {
             let moved = timeout(TRANSFER_TIMEOUT, ClusterAdmin::node(self.clone()).transfer_group(group, to)).await;
             if let Err(unmoved) = moved.unwrap_or(Err(TransferError::NoneElected)) {
-                tracing::debug!(group = group.0, %unmoved, "a leadership stays for now");
+                tracing::debug!(group = group.0, %unmoved, "cannot transfer leadership yet");
             }
         });
         let transfers: Vec<_> = transfers.collect();

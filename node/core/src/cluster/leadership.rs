@@ -20,19 +20,19 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub enum TransferError {
     #[error("no such topic or partition")]
     UnknownPartition,
-    #[error("node {0} leads it already")]
+    #[error("node {0} is already the leader")]
     NotNeeded(NodeId),
-    #[error("it has no leader")]
+    #[error("there is currently no leader")]
     Leaderless,
     /// The node has no replica that could lead now.
-    #[error("node {node} cannot lead it: {why}")]
+    #[error("node {node} cannot become the leader: {why}")]
     Ineligible { node: NodeId, why: &'static str },
     /// The leader refused or did not answer.
-    #[error("it was not handed over: {0}")]
+    #[error("leadership transfer failed: {0}")]
     Leader(#[from] AskError),
-    #[error("it was not handed over: node {0} was elected")]
+    #[error("leadership transfer failed: node {0} was elected instead")]
     OtherElected(NodeId),
-    #[error("it was not handed over: no other node was elected")]
+    #[error("leadership transfer failed: no other node was elected")]
     NoneElected,
 }
 
@@ -50,7 +50,7 @@ impl ClusterAdmin {
             let preferred = || placed.wanted().next().map(ReplicaId::node);
             let to = to.or_else(preferred).ok_or(TransferError::UnknownPartition)?;
             if !placed.wanted().any(|replica| replica.node() == to) {
-                return Err(TransferError::Ineligible { node: to, why: "it has no replica" });
+                return Err(TransferError::Ineligible { node: to, why: "the node has no replica of the partition" });
             }
             (placed.group, to)
         };
@@ -69,7 +69,7 @@ impl ClusterAdmin {
             return Err(TransferError::NotNeeded(to));
         }
         if !self.is_alive(to) {
-            return Err(TransferError::Ineligible { node: to, why: "it is down" });
+            return Err(TransferError::Ineligible { node: to, why: "the node is down" });
         }
         if self.behind(group).contains(&to) {
             return Err(TransferError::Ineligible { node: to, why: "its replica is not in sync" });

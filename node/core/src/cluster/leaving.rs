@@ -67,7 +67,7 @@ impl ClusterAdmin {
             let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
             // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
             if quorum.members.iter().any(|member| member.node == node && member.votes) {
-                against.push("it votes in the controller's group".to_owned());
+                against.push("the node is a voter in the controller quorum".to_owned());
             }
             if !against.is_empty() {
                 return Err(NotBegun::InUse(node, against));
@@ -82,7 +82,8 @@ impl ClusterAdmin {
             if image.founders as usize > image.nodes.len()
                 && let Err(error) = self.operate(Operate::ForgetFounders).await
             {
-                tracing::warn!(%error, "new topics and queues count on the removed node: set default.replication.factor");
+                tracing::warn!(%error, "the default replication factor of new topics and queues still counts the \
+                                        removed node: set default.replication.factor");
             }
             Ok(())
         })
@@ -109,7 +110,7 @@ impl Cluster {
                 }
             }
 
-            let cost = |risk: &Risk| format!("{}-{} stops while node {node} is away", risk.topic, risk.index);
+            let cost = |risk: &Risk| format!("{}-{} is unavailable while node {node} is down", risk.topic, risk.index);
             Ok(DrainPlan { costs: risks.iter().map(cost).collect(), ..DrainPlan::default() })
         })
     }
@@ -165,7 +166,7 @@ impl Cluster {
             }
 
             let cost = |(one, loss): &(Move, Loss)| match loss {
-                Loss::Rack => format!("{}-{} spans one rack less", one.topic, one.index),
+                Loss::Rack => format!("{}-{} spans one fewer rack", one.topic, one.index),
                 Loss::Replica => {
                     format!("{}-{} keeps {} of {} replicas", one.topic, one.index, one.to.len(), one.from.len())
                 }

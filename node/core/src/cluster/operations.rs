@@ -35,15 +35,15 @@ pub enum NotBegun {
     Quorum(Vec<Risk>),
     /// Only drained nodes hold the other replicas of this partition.
     #[error(
-        "all other nodes of {0} are drained, so none would lead it. `flotilla node undrain` one of them, or add \
-         `--force` to leave such leaderships where they are"
+        "all other nodes with a replica of {0} are drained, so none can become its leader. Run `flotilla node \
+         undrain` for one of them, or add `--force` to leave such leaders where they are"
     )]
     Stranded(String),
     /// Replicas have no other place.
     #[error("{} replica(s) have no other place. {}", .0.len(), past_stays(.0))]
     NoPlace(Vec<Stay>),
     /// The node is still in use, in these ways.
-    #[error("node {0} cannot be removed before `flotilla node decommission {0} --watch` has ended and it is stopped")]
+    #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
     InUse(NodeId, Vec<String>),
     /// The controller's refusal.
     #[error(transparent)]
@@ -57,12 +57,15 @@ pub enum NotBegun {
 fn past_risks(risks: &[Risk]) -> String {
     let mut ways = Vec::new();
     if risks.iter().any(|risk| !risk.is_unavoidable) {
-        ways.push("Start the nodes that `flotilla cluster health` names, and let them catch up.");
+        ways.push("Start the nodes that `flotilla cluster health` reports, and let them catch up.");
     }
     if risks.iter().any(|risk| risk.is_unavoidable) {
-        ways.push("One or two replicas can spare no node: `flotilla topic alter NAME --replication 3` adds some.");
+        ways.push(
+            "A topic with one or two replicas cannot tolerate the loss of a node: add replicas with `flotilla \
+             topic alter NAME --replication 3`.",
+        );
     }
-    ways.push("`--force` drains all the same; these partitions then stop while the node is away");
+    ways.push("Use `--force` to drain anyway; these partitions are then unavailable while the node is down");
     ways.join(" ")
 }
 
@@ -151,10 +154,10 @@ impl Cluster {
         let image = self.image();
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() < to.len() {
-            return refuse("name each node once, and at least one".to_owned());
+            return refuse("the list of target nodes must not be empty or contain duplicates".to_owned());
         }
         match to.iter().find(|node| !image.nodes.contains_key(node) || !self.is_alive(**node)) {
-            Some(node) => refuse(format!("node {node} is not registered, or down")),
+            Some(node) => refuse(format!("node {node} is not registered or is down")),
             None => Ok(()),
         }
     }
@@ -201,7 +204,7 @@ impl Cluster {
                 if let Err(error) = advanced
                     && self.image().open_operations().any(|open| open.id == operation.id)
                 {
-                    tracing::info!(operation = operation.id, %error, "an operation does not advance");
+                    tracing::info!(operation = operation.id, %error, "an operation cannot make progress; retrying");
                 }
             }
         }
@@ -213,7 +216,7 @@ impl Cluster {
         if !moves.is_empty()
             && let Err(error) = self.begin(OperationKind::Rebalance, moves, 0).await
         {
-            tracing::info!(%error, "coordinator shards do not get more replicas yet");
+            tracing::info!(%error, "cannot add replicas to the coordinator shards yet");
         }
     }
 

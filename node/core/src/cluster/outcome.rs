@@ -34,5 +34,5 @@ pub(super) fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
 }
 
 fn unexpected(outcome: &impl Debug) -> Error {
-    Error::Unavailable(format!("the controller gave the unexpected outcome {outcome:?}"))
+    Error::Unavailable(format!("the controller returned an unexpected result: {outcome:?}"))
 }

@@ -13,7 +13,7 @@ use crate::base::Membership;
 
 /// What an operator does about a quarantined replica.
 const RECOVERY: &str =
-    "it is replaced by a new one from its peers once all of those are alive and in sync, so keep them running";
+    "the replica is rebuilt automatically when all other replicas are in sync, so keep their nodes running";
 /// How long the controller may be without a leader while its majority is there.
 const ELECTION: Duration = Duration::from_secs(3);
 /// The value of [`Progress::next`] once all replicas have caught up.
@@ -75,7 +75,7 @@ impl Cluster {
     /// Why the controller does not serve this node. Call it once a second, so that it knows how long an election takes.
     pub(super) fn controller_fault(&self) -> Option<String> {
         let Some(controller) = self.router.controller() else {
-            return Some("the controller's replica does not run".to_owned());
+            return Some("the controller replica on this node is not running".to_owned());
         };
         let status = controller.status_now();
         if status.stopped.is_some() {
@@ -105,7 +105,7 @@ impl Cluster {
                     let raft = local.raft();
                     format!("stopped: {}", raft.unknown_entry().or_else(|| raft.status().borrow().stopped.clone())?)
                 }
-                (None, None) => format!("does not run yet: {}", self.router.unopened(group)?),
+                (None, None) => format!("not running yet: {}", self.router.unopened(group)?),
             };
             Some(format!("{}-{index}: {why}", topic.name))
         })
@@ -147,7 +147,7 @@ impl Cluster {
     /// A replica whose majority is down has nothing to catch up with, and keeps no node from serving the others.
     fn lag_of(&self, group: GroupId) -> Option<&'static str> {
         match self.router.raft(group).map(|raft| raft.mark()) {
-            None => Some("does not run yet"),
+            None => Some("not running yet"),
             Some(mark) if mark.stopped => Some("stopped"),
             Some(mark) if mark.leader.is_none() && !self.is_majority_down(group) => Some("no leader"),
             Some(mark) if mark.applied < mark.committed => Some("catching up"),
@@ -159,5 +159,5 @@ impl Cluster {
 /// Says that a majority is missing, as the reason of a node that is not ready.
 fn no_majority(missing: &[NodeId]) -> String {
     let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
-    format!("it reaches no majority of the controller, for want of {}", missing.join(" and "))
+    format!("no controller quorum: {} cannot be reached", missing.join(" and "))
 }

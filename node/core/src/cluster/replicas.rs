@@ -72,10 +72,10 @@ impl Cluster {
             if changes.is_empty() {
                 continue;
             }
-            tracing::warn!(replicas = changes.len(), "quarantined replicas are replaced by new ones from their peers");
+            tracing::warn!(replicas = changes.len(), "rebuilding quarantined replicas from the other replicas");
             let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: false });
             if let Err(error) = self.control(Permit::node(Command::Place { terms: Terms::default(), what })).await {
-                tracing::info!(%error, "quarantined replicas are not replaced yet");
+                tracing::info!(%error, "cannot rebuild quarantined replicas yet");
             }
         }
     }
@@ -118,7 +118,7 @@ impl Cluster {
             let goal = Goal { voters: partition.wanted().collect(), learners: BTreeSet::new() };
             match raft.plan(&goal, |node| self.router.is_alive(node)) {
                 Ok(Step::Done) => drop(self.report(&partition, goal.voters).await),
-                Ok(Step::Wait(why)) => tracing::debug!(group = group.0, why, "a change of replicas waits"),
+                Ok(Step::Wait(why)) => tracing::debug!(group = group.0, why, "replica reassignment is waiting"),
                 Ok(step) => self.take(&local, &partition, step).await,
                 Err(_deposed) => return,
             }
@@ -141,11 +141,13 @@ impl Cluster {
         let topic = &local.placement().topic;
         let index = local.placement().index;
         match timeout(STEP_MAX, local.raft().take(step.clone())).await {
-            Ok(Ok(())) => tracing::info!(group, %topic, %index, revision, ?step, "replicas change"),
+            Ok(Ok(())) => tracing::info!(group, %topic, %index, revision, ?step, "replica reassignment step completed"),
             Ok(Err(error)) => {
-                tracing::info!(group, %topic, %index, revision, ?step, %error, "replicas do not change yet")
+                tracing::info!(group, %topic, %index, revision, ?step, %error, "replica reassignment step failed")
             }
-            Err(_elapsed) => tracing::info!(group, %topic, %index, revision, ?step, "replicas do not change in time"),
+            Err(_elapsed) => {
+                tracing::info!(group, %topic, %index, revision, ?step, "replica reassignment step timed out")
+            }
         }
     }
 

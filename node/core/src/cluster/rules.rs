@@ -74,8 +74,11 @@ impl Cluster {
 
         let is_lenient = self.access().switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
-        let why =
-            if allowed { format!("only until the cluster is strict, since {verdict}") } else { verdict.to_string() };
+        let why = if allowed {
+            format!("only until authorization is strict, because {verdict}")
+        } else {
+            verdict.to_string()
+        };
         let remedy = remedies(asker.user, &[(Family::alone(right), verdict)]).pop();
         Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
     }
@@ -84,7 +87,10 @@ impl Cluster {
     pub async fn missing_rights(&self) -> Gathered<MissingRight> {
         let reports = self.ask_each(requests::Security {}).await;
         let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
-            format!("node {node} has forgotten the oldest entries of a full list; `flotilla acl mode open` empties it")
+            format!(
+                "the list of missing permissions on node {node} is full, and its oldest entries were dropped; \
+                 `flotilla acl mode open` disables authorization and clears the list"
+            )
         });
         let lacks = self.lacking_clients(|node| reports.contains_key(&node)).or(forgetful);
 
@@ -188,7 +194,11 @@ impl Cluster {
         let grant = SecurityChange::PutGrant(Grant::of_everything(user, vhost));
         let granted = self.commit_security(caller, vec![grant]).await;
         if !granted.is_ok_and(|done| done.results.iter().all(Result::is_ok)) {
-            tracing::warn!(user, vhost, "the user may lack its grant: `flotilla user grant` gives one");
+            tracing::warn!(
+                user,
+                vhost,
+                "could not confirm that the user received its vhost permissions: set them with `flotilla user grant`"
+            );
         }
     }
 
@@ -247,7 +257,7 @@ fn without_login(client: &InsecureClient) -> MissingRight {
         user: client.name.clone(),
         address: client.address.clone(),
         action: format!("use the {} port", client.door),
-        why: "a closed cluster needs a login: give the client a user".to_owned(),
+        why: "authorization requires authentication: give the client a user name and password".to_owned(),
         denied: false,
         served: false,
         command: None,

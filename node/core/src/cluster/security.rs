@@ -27,11 +27,17 @@ pub enum NotSecured {
     #[error(transparent)]
     Refused(#[from] controller::Error),
     /// Each entry says who would be refused, or which node cannot tell.
-    #[error("this would refuse clients that were here within the last minute: move them first, or use --force")]
+    #[error(
+        "this change would reject clients that were connected within the last minute: reconfigure them first, or \
+         use --force"
+    )]
     WouldRefuse(Vec<String>),
-    #[error("closing would refuse what clients ask for: run the commands of `flotilla acl missing`, or use --force")]
+    #[error(
+        "enabling authorization would deny requests that clients make: run the commands that `flotilla acl \
+         missing` lists, or use --force"
+    )]
     WouldForbid(Vec<String>),
-    #[error("the controller does not answer: {0}")]
+    #[error("the controller did not respond: {0}")]
     Controller(#[from] base::Error),
     #[error(transparent)]
     Tls(#[from] tls::Error),
@@ -181,14 +187,14 @@ impl Cluster {
             SecuritySwitch::Login => refuse_nodes(
                 &reports,
                 |node| !node.is_peer_port_locked && image.nodes.len() > 1,
-                |nodes| format!("whoever reaches the peer port of {nodes} needs no login there: {SET_A_SECRET}"),
+                |nodes| format!("the peer port of {nodes} accepts connections without authentication: {SET_A_SECRET}"),
             )?,
         }
 
         let mut refused = Vec::new();
         for node in image.nodes.keys() {
             let Some(report) = reports.get(node) else {
-                refused.push(format!("node {node} does not answer, so its clients are not known"));
+                refused.push(format!("node {node} did not respond, so its clients are unknown"));
                 continue;
             };
             let lacks =
@@ -252,7 +258,10 @@ impl Cluster {
             &reports,
             |node| node.is_peer_port_public && !node.is_peer_port_locked,
             |nodes| {
-                format!("any machine can join at the peer port of {nodes}, and would get every key: {SET_A_SECRET}")
+                format!(
+                    "any machine can join the cluster through the peer port of {nodes}, and would receive all of the \
+                     cluster's secret keys: {SET_A_SECRET}"
+                )
             },
         )
     }

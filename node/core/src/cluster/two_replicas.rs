@@ -9,7 +9,7 @@ use super::fleet::is_exclusive;
 
 /// What to do about topics with two replicas.
 pub const RAISE_REPLICAS: &str =
-    "With three nodes or more, `flotilla topic raise-replicas` gives all such topics a third.";
+    "If the cluster has at least three nodes, run `flotilla topic raise-replicas` to add a third replica.";
 /// The topics that a warning names.
 const NAMED_MAX: usize = 3;
 
@@ -26,8 +26,8 @@ pub fn some_topics(topics: &[String]) -> String {
 
 /// Says what two replicas mean for these topics.
 pub fn two_replicas_warning(topics: &[String]) -> String {
-    let (have, stop) = if topics.len() == 1 { ("has", "stops") } else { ("have", "stop") };
-    format!("{} {have} two replicas, and {stop} while either replica is away", some_topics(topics))
+    let (have, stop) = if topics.len() == 1 { ("has", "is unavailable") } else { ("have", "are unavailable") };
+    format!("{} {have} two replicas, and {stop} while either replica is down", some_topics(topics))
 }
 
 impl Cluster {

@@ -8,7 +8,7 @@ use crate::archive::ArchiveStatus;
 use crate::config::units::{rounded_bytes, rounded_duration, show_duration};
 use crate::peer::archive::CopyProgress;
 
-const NO_ARCHIVER: &str = "no running node has a place for it";
+const NO_ARCHIVER: &str = "no running node has an archive location";
 
 /// None while the archive is off.
 pub fn archive_findings(status: &ArchiveStatus) -> Vec<Finding> {
@@ -26,18 +26,24 @@ pub fn archive_findings(status: &ArchiveStatus) -> Vec<Finding> {
 /// The reason, and what to do.
 fn why_stale(status: &ArchiveStatus) -> (String, &'static str) {
     let Some(node) = status.node else {
-        return (NO_ARCHIVER.to_owned(), "Start a node that has `archive.to`, or set that on one and restart it.");
+        return (
+            NO_ARCHIVER.to_owned(),
+            "Start a node that has the setting `archive.to`, or add the setting to a node and restart it.",
+        );
     };
 
     if let Some(error) = &status.error {
-        (format!("on node {node}, {error}"), "Mend that; `flotilla archive now` then tries at once.")
+        (format!("on node {node}, {error}"), "Fix the error, then run `flotilla archive now` to retry.")
     } else if let Some(copy) = status.copying {
-        let advice = "Let the copy end. If it is too slow, raise `archive.bytes_per_second`.";
+        let advice = "Wait for the copy to finish. If it is too slow, raise `archive.bytes_per_second`.";
         (format!("node {node} has copied {}", progress(copy)), advice)
     } else if status.last_point.as_ref().is_some_and(|point| point.is_partial) {
-        ("its newest point is partial".to_owned(), "Start the nodes that are down.")
+        ("the newest recovery point is partial".to_owned(), "Start the nodes that are down.")
     } else {
-        (format!("node {node} stores no point"), "`flotilla archive now` tries at once, and says what stops it.")
+        (
+            format!("node {node} is not creating recovery points"),
+            "Run `flotilla archive now`, which creates a recovery point or reports why it cannot.",
+        )
     }
 }
 
@@ -53,7 +59,7 @@ pub fn archive_lines(status: &ArchiveStatus) -> Vec<(&'static str, String)> {
     let [every, keep] = [every_ms, keep_ms].map(|ms| show_duration(Duration::from_millis(ms)));
     let age = status.age_ms.map(|ms| rounded_duration(Duration::from_secs(ms / 1_000)));
 
-    let mut lines = vec![("archive", format!("on: a point every {every}, kept for {keep}"))];
+    let mut lines = vec![("archive", format!("on: a recovery point every {every}, kept for {keep}"))];
     lines.push(("archiver", status.node.map_or_else(|| NO_ARCHIVER.to_owned(), |node| format!("node {node}"))));
     lines.extend(status.place.clone().map(|place| ("place", place)));
     lines.extend(status.is_encrypted.map(|is| ("encrypted", if is { "yes" } else { "no" }.to_owned())));
@@ -81,7 +87,7 @@ mod tests {
     #[test]
     fn a_stale_archive_names_its_age_and_its_cause() {
         let mut status = ArchiveStatus { enabled: true, is_stale: true, ..ArchiveStatus::default() };
-        assert_eq!(said(&status), ["the archive is of unknown age: no running node has a place for it"]);
+        assert_eq!(said(&status), ["the archive is of unknown age: no running node has an archive location"]);
 
         status.node = Some(NodeId(2));
         status.age_ms = Some(3_725_000);

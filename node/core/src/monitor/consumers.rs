@@ -46,7 +46,7 @@ impl Monitor {
 
             let mut lacks: Vec<String> = groups.lacks.into_iter().chain(logs.lacks).collect();
             if let silent @ 1.. = queues.iter().filter(|(_, stats)| stats.is_none()).count() {
-                lacks.push(format!("no leader answers for {silent} of the queues"));
+                lacks.push(format!("no leader responded for {silent} of the queues"));
             }
             ConsumerList { rows, lacks }
         })

@@ -219,7 +219,7 @@ impl Finding {
             Self::ReplicasDiffer { difference } => difference.to_string(),
             Self::NoMajority { missing } => {
                 let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
-                format!("the majority is gone: {} cannot be reached", missing.join(" and "))
+                format!("the controller quorum is lost: {} cannot be reached", missing.join(" and "))
             }
             Self::NoController => "the controller has no leader".to_owned(),
             Self::Leaderless { partitions: count } => format!("{} no leader", partitions(*count)),
@@ -227,18 +227,24 @@ impl Finding {
             Self::NodeDown { node } => format!("node {node} is down"),
             Self::LinkCut { nodes: [one, other] } => format!("nodes {one} and {other} cannot reach each other"),
             Self::SharedAddress { nodes: [one, other], address } => {
-                format!("nodes {one} and {other} both tell clients the address {address}")
+                format!("nodes {one} and {other} both advertise the address {address} to clients")
             }
-            Self::CertificateInvalid { node, reason } => format!("TLS clients refuse node {node}: {reason}"),
+            Self::CertificateInvalid { node, reason } => {
+                format!("TLS clients reject the certificate of node {node}: {reason}")
+            }
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
-            Self::FoundersMissing { nodes } => format!("{nodes} of the founding nodes did not register yet"),
-            Self::UnderReplicated { partitions: count } => format!("{} a replica missing", partitions(*count)),
+            Self::FoundersMissing { nodes } => {
+                format!("the cluster is waiting for {nodes} of its initial nodes to register")
+            }
+            Self::UnderReplicated { partitions: count } => {
+                format!("{} a replica that is down or out of sync", partitions(*count))
+            }
             Self::ArchiveStale { age_seconds, reason, .. } => {
                 format!("the archive is {}: {reason}", archive_age(*age_seconds))
             }
             Self::ArchiveDamaged { reason } => format!("the archive is damaged: {reason}"),
             Self::ArchiveAtRisk { reason } => format!("the archive is at risk: {reason}"),
-            Self::NodeStalls { node } => format!("node {node} keeps standing still, so failovers wait longer"),
+            Self::NodeStalls { node } => format!("node {node} stalls repeatedly, so failovers take longer"),
             Self::ClockWrong { node, ahead_seconds } => {
                 let direction = if *ahead_seconds < 0 { "behind" } else { "ahead" };
                 format!("the clock of node {node} is {} s {direction}", ahead_seconds.unsigned_abs())
@@ -247,60 +253,81 @@ impl Finding {
                 format!("the clock of node {later} is {seconds} s ahead of the clock of node {earlier}")
             }
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
-            Self::OneReplica { topics } => format!("one node holds the only replica of {}", some_topics(topics)),
+            Self::OneReplica { topics } => format!("there is only one replica of {}", some_topics(topics)),
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::what(reached),
             Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
-                "the cluster is closed but not strict: a grant alone opens the streams of Redis and NATS".to_owned()
+                "authorization is enabled but not strict: a vhost permission without an ACL gives access to Redis and \
+                 NATS streams"
+                    .to_owned()
             }
             Self::Drained { node } => format!("node {node} is drained"),
-            Self::Leaving { node } => format!("node {node} is decommissioned, and not removed yet"),
+            Self::Leaving { node } => format!("node {node} is decommissioned but not yet removed"),
         }
     }
 
-    /// What to do, in sentences. Empty where [`Self::what`] says it.
+    /// What to do, in sentences. The last sentence names the finding's section of the runbook.
     pub fn advice(&self) -> String {
+        let action = self.action();
+        let reference = self.runbook_reference();
+        if action.is_empty() { reference } else { format!("{} {reference}", action.trim_end()) }
+    }
+
+    /// What to do, in sentences. Empty where [`Self::what`] says it.
+    fn action(&self) -> String {
         let advice = match self {
             Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } | Self::ArchiveAtRisk { .. } => {
                 ""
             }
-            Self::NoMajority { .. } => "Start the missing nodes, or mend the network. Until then most writes fail.",
-            Self::NoController => "Nothing can be created or deleted until a majority of the nodes has elected one.",
+            Self::NoMajority { .. } => "Start the unreachable nodes, or fix the network. Until then, most writes fail.",
+            Self::NoController => "Nothing can be created or deleted until a majority of the nodes elects a leader.",
             Self::Leaderless { .. } => {
-                "Their clients wait, and their lags and lengths are unknown. Start the nodes that \
-                 `flotilla topic describe` lists for them."
+                "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
+                 nodes that `flotilla topic describe` lists as their replicas."
             }
             Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } => advice,
-            Self::NodeDown { .. } => "Start it again, or check the network. It catches up by itself.",
+            Self::NodeDown { .. } => "Start the node, or check the network. The node catches up automatically.",
             Self::LinkCut { .. } => "Check the network between their peer ports.",
-            Self::SharedAddress { .. } => "Give each node an address of its own under `advertise`.",
+            Self::SharedAddress { .. } => "Give each node its own address in the `advertise` settings.",
             Self::CertificateInvalid { .. } => {
-                "Renew the files of `tls.certificate` and `tls.key`. `flotilla tls rotate` replaces the cluster's CA."
+                "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's built-in CA, run \
+                 `flotilla tls rotate`."
             }
-            Self::FoundersMissing { .. } => "Start every node that `seeds` names.",
-            Self::UnderReplicated { .. } => "Stop no further node until these replicas are in sync.",
+            Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
+            Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",
             Self::ArchiveDamaged { .. } => {
-                "A whole copy follows by itself. Find out what changes the place, and run `flotilla archive verify`."
+                "If the newest recovery point is affected, a new full backup starts automatically. Check what else \
+                 changes objects in the archive location, for example a lifecycle rule. Then run `flotilla archive \
+                 verify`."
             }
-            Self::NodeStalls { .. } => "Give it processor time, or raise `raft.node_dead_after` on all nodes.",
-            Self::ClockWrong { .. } => "Set it by NTP, before a second clock goes wrong.",
-            Self::ClocksDiffer { .. } => "Set both by NTP. Until most clocks agree, expiry and delays may be late.",
+            Self::NodeStalls { .. } => "Give the node more CPU, or raise `raft.node_dead_after` on all nodes.",
+            Self::ClockWrong { .. } => {
+                "Synchronize the clock with NTP. A second wrong clock can make messages expire early."
+            }
+            Self::ClocksDiffer { .. } => {
+                "Synchronize both clocks with NTP. Until a majority of the clocks agrees, message expiry and delayed \
+                 deliveries may be late."
+            }
             Self::TwoReplicas { topics } | Self::OneReplica { topics } if *topics == [STRINGS_TOPIC] => {
-                "`flotilla partition move redis:strings 0 --to 1,2,3` gives Redis' strings replicas on these nodes."
+                "To replicate Redis strings, run `flotilla partition move redis:strings 0 --to 1,2,3` with the ids of \
+                 three nodes."
             }
             Self::TwoReplicas { .. } => RAISE_REPLICAS,
             Self::OneReplica { .. } => {
-                "Such a topic stops while that node is away. `flotilla topic alter NAME --replication 3` adds replicas."
+                "A topic with one replica is unavailable while its node is down. To add replicas, run `flotilla topic \
+                 alter NAME --replication 3`."
             }
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::advice(reached),
             Self::LongTransaction { held } => return held.advice(),
             Self::LenientRules => {
-                "Once the upgrade is final, allow what `flotilla acl missing` lists, and run \
+                "After you finalize the upgrade, add the permissions that `flotilla acl missing` lists, and run \
                  `flotilla acl mode closed` again."
             }
-            Self::Drained { node } => return format!("`flotilla node undrain {node}` lets it lead again."),
+            Self::Drained { node } => {
+                return format!("To let the node lead partitions again, run `flotilla node undrain {node}`.");
+            }
             Self::Leaving { node } => {
-                return format!("Once its operation has ended, stop it and run `flotilla node rm {node}`.");
+                return format!("When the decommission has finished, stop the node and run `flotilla node rm {node}`.");
             }
         };
         advice.to_owned()
@@ -310,8 +337,7 @@ impl Finding {
 /// What is so, and what to do.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let advice = self.advice();
-        write!(f, "{}{}{advice}", self.what(), if advice.is_empty() { "" } else { ". " })
+        write!(f, "{}. {}", self.what(), self.advice())
     }
 }
 

@@ -53,11 +53,13 @@ impl HeldPartition {
 
     pub(super) fn advice(&self) -> String {
         let (Some(id), Some(timeout_ms)) = (&self.transactional_id, self.timeout_ms) else {
-            return "No coordinator names it. It ends by itself once __consumer_offsets has its leaders.".to_owned();
+            return "No transaction coordinator reports this transaction. It ends automatically when all partitions of \
+                    __consumer_offsets have a leader."
+                .to_owned();
         };
         format!(
-            "Check its producer, and restart it if it hangs. Its timeout is {}; `flotilla transaction abort {}` ends \
-             it at once, and its records are then never delivered.",
+            "Check the producer, and restart it if it hangs. The transaction timeout is {}. To abort the transaction \
+             now and discard its records, run `flotilla transaction abort {}`.",
             in_seconds(timeout_ms),
             argument(id).unwrap_or_else(|| "ID".to_owned())
         )
@@ -72,7 +74,7 @@ impl fmt::Display for HeldPartition {
             None => write!(out, "a transaction of producer {}", self.producer_id)?,
         }
         let kind = LogKind::of_key(&self.log.kind).unwrap_or(LogKind::Topic);
-        write!(out, " has held up the readers of {kind} {}", self.log)?;
+        write!(out, " has blocked the consumers of {kind} {}", self.log)?;
         if self.log.vhost != DEFAULT_VHOST {
             write!(out, " in the virtual host {}", self.log.vhost)?;
         }
@@ -191,7 +193,7 @@ mod tests {
     #[test]
     fn the_words_name_the_transaction_the_log_and_the_remedy() {
         let named = held(120, Some(180));
-        let what = "transaction 'till 1' has held up the readers of queue jobs in the virtual host shop at offset 5 \
+        let what = "transaction 'till 1' has blocked the consumers of queue jobs in the virtual host shop at offset 5 \
                     for 2 minutes";
         assert_eq!(named.to_string(), what);
         assert!(named.advice().contains("`flotilla transaction abort 'till 1'`"));

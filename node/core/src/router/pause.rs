@@ -39,8 +39,8 @@ impl Router {
             pauses.recent.push_back(before..now);
             if gap >= LOGGED_FROM {
                 tracing::warn!(
-                    "this node stood still for {:.1} s: it was suspended, or got no processor time. If that is usual \
-                     here, raise raft.node_dead_after on all nodes",
+                    "this node stalled for {:.1} s: the process was suspended or got no CPU time. If such pauses are \
+                     normal in your environment, raise raft.node_dead_after on all nodes",
                     gap.as_secs_f64()
                 );
             }

@@ -24,16 +24,16 @@ pub enum CoordinatorError {
     #[error("the coordinator is not available")]
     Unavailable,
     /// The member must join again with this id (KIP-394).
-    #[error("the member needs an id")]
+    #[error("a member id is required")]
     MemberIdRequired(String),
     /// The regular expression is invalid; the text says why.
     #[error("{0}")]
     BadPattern(String),
     /// Applies only to new groups.
-    #[error("the id of the group has more than {GROUP_ID_BYTES_MAX} bytes")]
+    #[error("the group id is longer than {GROUP_ID_BYTES_MAX} bytes")]
     LongGroupId,
     /// Applies only to new members.
-    #[error("the id of the member, or its group.instance.id, has more than {GROUP_ID_BYTES_MAX} bytes")]
+    #[error("the member id or group.instance.id is longer than {GROUP_ID_BYTES_MAX} bytes")]
     LongMemberId,
     /// The cluster's storage level does not allow the request.
     #[error(transparent)]

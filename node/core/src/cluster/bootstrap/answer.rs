@@ -53,7 +53,11 @@ impl Bootstrap {
         }
         // The lowest founder repeats the founding after each of its starts.
         if self.directory().cluster().is_none() {
-            tracing::info!(cluster = founding.cluster, founders = founding.founders.len(), "taking part in a founding");
+            tracing::info!(
+                cluster = founding.cluster,
+                founders = founding.founders.len(),
+                "joining a new cluster as an initial node"
+            );
         }
         self.begin(founding)
     }
@@ -79,7 +83,7 @@ impl Bootstrap {
         if refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DuplicateRegistration) {
             if !cluster.has_gone(node) {
                 return Ok(BootstrapResponse::Never(format!(
-                    "node {node} was heard of a moment ago, from another data folder"
+                    "node {node} was running a moment ago with a different data directory"
                 )));
             }
             refusal = register(cluster, Command::Place { terms: Terms::default(), what }).await?;
@@ -89,7 +93,7 @@ impl Bootstrap {
         }
         let registered = cluster.image().nodes.get(&node).map(|node| node.controller());
         let replica = registered.ok_or(Error::NotRegistered)?;
-        tracing::info!(node = node.0, %replica, "a node joins");
+        tracing::info!(node = node.0, %replica, "a node is joining the cluster");
         self.directory().learn([joining.me]);
         let members = self.directory().members();
         Ok(BootstrapResponse::Joined(Joined { cluster: cluster_id, replica, members }))

@@ -43,7 +43,7 @@ impl Bootstrap {
             let pause = match round {
                 Membership::Refused(reason) => {
                     if *self.membership.borrow() != Membership::Refused(reason.clone()) {
-                        tracing::error!(reason, "this node may not take part");
+                        tracing::error!(reason, "this node cannot join the cluster");
                     }
                     self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
@@ -85,7 +85,9 @@ impl Bootstrap {
         self.state.lock().sees = sees.clone();
         let expect = self.config.bootstrap_expect;
         if expect <= 1 {
-            return Ok(Membership::Seeking("looking for a cluster to join: no seed belongs to one yet".to_owned()));
+            return Ok(Membership::Seeking(
+                "looking for a cluster to join: no seed belongs to a cluster yet".to_owned(),
+            ));
         }
         self.gather(&sees, expect)
     }
@@ -122,7 +124,7 @@ impl Bootstrap {
         let failure = failures.into_iter().filter_map(Result::err).min_by_key(|(_, error)| !is_refusal(error));
         let why = failure.map(|(address, error)| match is_refusal(&error) {
             true => format!("{address}: {error}"),
-            false => format!("no peer port answers at the seed {address}: {error}"),
+            false => format!("cannot reach the peer port of seed {address}: {error}"),
         });
         (answers.into_iter().flatten().flatten().collect(), why)
     }
@@ -134,21 +136,26 @@ impl Bootstrap {
         founders.sort_unstable();
         if founders.len() != expect as usize {
             let ids: Vec<u32> = founders.iter().map(|node| node.0).collect();
-            return Ok(Membership::Seeking(format!("{} of {expect} founders are here: {ids:?}", ids.len())));
+            return Ok(Membership::Seeking(format!(
+                "waiting to bootstrap the cluster: found {} of {expect} initial nodes: {ids:?}",
+                ids.len()
+            )));
         }
         if let Some((node, seen)) = sees.iter().find(|(_, seen)| seen.expect != expect) {
             return Ok(Membership::Seeking(format!(
-                "bootstrap_expect is {expect} here, but {} on node {node}",
+                "bootstrap_expect is {expect} on this node, but {} on node {node}: set the same value on both",
                 seen.expect
             )));
         }
         if let Some((node, _)) = sees.iter().find(|(_, seen)| seen.sees != founders) {
             return Ok(Membership::Seeking(format!(
-                "node {node} does not find the same founders through its seeds yet"
+                "node {node} has not yet discovered the same initial nodes through its seeds"
             )));
         }
         if founders.first() != Some(&me.node) {
-            return Ok(Membership::Seeking(format!("{expect} founders are here and agree")));
+            return Ok(Membership::Seeking(format!(
+                "found all {expect} initial nodes; waiting for the node with the lowest id to bootstrap the cluster"
+            )));
         }
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
         let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
@@ -158,7 +165,7 @@ impl Bootstrap {
     fn found(&self, mut founders: Vec<Member>, storage: i16) -> Result<(), Error> {
         founders.sort_unstable_by_key(|founder| founder.node);
         let cluster = self.config.cluster_id.clone().unwrap_or_else(|| crate::cluster::random_topic_id().to_string());
-        tracing::info!(cluster, founders = founders.len(), "founding a cluster");
+        tracing::info!(cluster, founders = founders.len(), "bootstrapping a new cluster");
         self.begin(&Founding { cluster, founders, storage })
     }
 
@@ -178,7 +185,7 @@ impl Bootstrap {
                     Ok((_, BootstrapResponse::Founded, _)) => {}
                     Ok(_) => left.push(founder),
                     Err(error) => {
-                        tracing::debug!(node = founder.node.0, %error, "a founder is not told yet");
+                        tracing::debug!(node = founder.node.0, %error, "cannot notify an initial node; retrying");
                         left.push(founder);
                     }
                 }
@@ -191,7 +198,8 @@ impl Bootstrap {
     async fn join(&self, address: &str, seen: &Seen) -> Result<Membership, Error> {
         let cluster = seen.cluster.clone().unwrap_or_default();
         if let Some(configured) = self.config.cluster_id.as_ref().filter(|configured| **configured != cluster) {
-            let reason = format!("configured for cluster {configured}, but {address} belongs to cluster {cluster}");
+            let reason =
+                format!("this node is configured for cluster {configured}, but {address} belongs to cluster {cluster}");
             return Ok(Membership::Refused(reason));
         }
         let registration = storage::codec::encode(&self.registration()).to_vec();
@@ -202,10 +210,11 @@ impl Bootstrap {
                 self.decide(Roster::joined(joined)).map(|()| Membership::Member)
             }
             Ok((_, BootstrapResponse::Never(reason), _)) => Ok(Membership::Refused(format!(
-                "cluster {cluster} does not take this node in: {reason}. Unless that changes, bring its data folder back, or give it a new node id"
+                "cluster {cluster} rejected this node: {reason}. If this error persists, start the node with its \
+                 original data directory, or give it a new node id"
             ))),
-            Ok(_) => Ok(Membership::Seeking(format!("{address} gave no answer to a join"))),
-            Err(error) => Ok(Membership::Seeking(format!("joining through {address}: {error}"))),
+            Ok(_) => Ok(Membership::Seeking(format!("{address} sent an unexpected response to the join request"))),
+            Err(error) => Ok(Membership::Seeking(format!("cannot join the cluster through {address}: {error}"))),
         }
     }
 

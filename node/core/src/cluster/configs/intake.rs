@@ -83,8 +83,8 @@ impl ConfigIntake {
         match key.name {
             "max.message.bytes" | "message.max.bytes" if value.parse::<usize>().is_ok_and(|bytes| bytes > most) => {
                 Err(format!(
-                    "Invalid value {value} for configuration {}: no larger batch can come than a request, which has {most} bytes at \
-                 most (limits.request_bytes_max in the node's config file)",
+                    "Invalid value {value} for configuration {}: the value must not exceed the maximum request size \
+                     of {most} bytes (limits.request_bytes_max in the node's config file)",
                     key.name
                 ))
             }
