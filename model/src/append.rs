@@ -30,7 +30,7 @@ pub enum AppendReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AppendError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
-    #[error("sequence {first} does not follow {last} of the same producer")]
+    #[error("out-of-order sequence number {first}: the producer's last sequence number is {last}")]
     OutOfOrderSequence {
         /// Sequence of the refused batch.
         first: i32,
@@ -38,7 +38,7 @@ pub enum AppendError {
         last: i32,
     },
     /// INVALID_PRODUCER_EPOCH: a newer instance of this producer has written.
-    #[error("producer epoch {epoch} is fenced by {current}")]
+    #[error("producer epoch {epoch} is fenced by the newer epoch {current}")]
     InvalidProducerEpoch {
         /// Epoch of the refused batch.
         epoch: i16,
@@ -50,16 +50,16 @@ pub enum AppendError {
     InvalidRecord,
     /// A transactional batch without a `Begin` finds no open transaction of its epoch: the coordinator must be asked
     /// first. Also a control batch without an `End`.
-    #[error("the partition has no open transaction of this producer and epoch")]
+    #[error("the partition has no open transaction for this producer id and epoch")]
     Transactional,
     /// The partition is out of offsets (2^63 records).
     #[error("the log has no offsets left")]
     OffsetsExhausted,
     /// A cursor has no memory left for this message's metadata. Settling delivered messages makes room.
-    #[error("the queue remembers as much as it may of single messages")]
+    #[error("the queue has reached its memory limit for message metadata: consume and acknowledge messages first")]
     QueueFull,
     /// An earlier dead letter is missing, or the queue has too many sources. The source must retry.
-    #[error("a letter before this one is missing")]
+    #[error("a dead-lettered message arrived out of order, or the target queue has too many dead-letter sources")]
     EarlyLetter,
     #[error(transparent)]
     Id(#[from] IdRefusal),
@@ -77,13 +77,13 @@ pub enum TransactionRefusal {
     #[error("the producer has an open transaction, and the batch is not transactional")]
     PlainBatch,
     /// The producer must retry.
-    #[error("the producer's last transaction has yet to end in the partition")]
+    #[error("the producer's previous transaction is still completing in the partition: try again")]
     Unfinished,
     /// NOT_ENOUGH_REPLICAS: the producer must retry.
-    #[error("the partition has as many open or aborted transactions as it may")]
+    #[error("the partition has reached its limit of open or aborted transactions: try again later")]
     TooMany,
     /// INVALID_RECORD.
-    #[error("the topic belongs to a stream and takes no transactions: write to a plain topic")]
+    #[error("the topic belongs to a stream and does not support transactions: write to a plain topic")]
     OwnStream,
 }
 

@@ -118,15 +118,19 @@ pub struct Plan {
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Changing => f.write_str("its replicas are being changed already"),
-            Why::NoMajority => f.write_str("too few of its replicas are alive and in sync to change anything"),
+            Why::Changing => f.write_str("the partition is already being reassigned"),
+            Why::NoMajority => f.write_str("the partition has no quorum of live, in-sync replicas"),
             Why::NoNode(node) => {
-                write!(f, "no node can take its replica from node {node}: the others have one, are down or leave")
+                write!(
+                    f,
+                    "no node can take the replica from node {node}: every other node already has a replica, is down \
+                     or is being decommissioned"
+                )
             }
             Why::NoPlace(node) => {
-                write!(f, "no other node could take the replica on node {node} without a loss of racks")
+                write!(f, "moving the replica off node {node} would leave the partition in fewer racks")
             }
-            Why::Down(node) => write!(f, "node {node} is down; its replica waits for it"),
+            Why::Down(node) => write!(f, "node {node} is down; the replica stays there until the node returns"),
         }
     }
 }

@@ -145,9 +145,9 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[repr(i16)]
 pub enum Code {
-    #[error("the generation is not the group's current one")]
+    #[error("the generation id does not match the group's current generation")]
     IllegalGeneration = 22,
-    #[error("the group has another protocol type, or no protocol that all members know")]
+    #[error("the group uses a different protocol type, or no protocol is supported by all members")]
     InconsistentGroupProtocol = 23,
     #[error("the group has no such member")]
     UnknownMemberId = 25,
@@ -155,25 +155,23 @@ pub enum Code {
     RebalanceInProgress = 27,
     /// INVALID_COMMIT_OFFSET_SIZE: Kafka's answer to a commit that cannot be kept; clients give up rather than ask
     /// again.
-    #[error("the coordinator holds as many groups or offsets as it may")]
+    #[error("the coordinator has reached its limit of groups or committed offsets")]
     InvalidCommitOffsetSize = 28,
-    #[error("the group has members")]
+    #[error("the group still has members")]
     NonEmptyGroup = 68,
     #[error("there is no such group")]
     GroupIdNotFound = 69,
-    #[error(
-        "the group has as many members as it may, they say as much as they may, or the coordinator has no room for the group"
-    )]
+    #[error("the group has reached its limit of members or member metadata, or the coordinator is full")]
     GroupMaxSizeReached = 81,
     #[error("another member has this group.instance.id")]
     FencedInstanceId = 82,
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic = 86,
-    #[error("the member has another epoch: it must give up all partitions and join again")]
+    #[error("the member epoch is fenced: the member must give up all partitions and rejoin the group")]
     FencedMemberEpoch = 110,
     #[error("another member has this group.instance.id and has not left")]
     UnreleasedInstanceId = 111,
-    #[error("the member has a newer epoch by now")]
+    #[error("the member epoch is stale: retry with the current epoch")]
     StaleMemberEpoch = 113,
 }
 

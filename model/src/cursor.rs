@@ -31,7 +31,7 @@ pub enum CursorCommand {
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CursorRefusal {
-    #[error("no cursor of this number is open")]
+    #[error("the queue's cursor is not open")]
     NoCursor,
     #[error(transparent)]
     Refused(#[from] ackset::AckSetRefusal),

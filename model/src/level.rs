@@ -46,7 +46,7 @@ impl Level {
 /// A change is refused, because a node of an older build might not understand it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this change needs level {} of storage.version: upgrade every node, then run `flotilla cluster features finalize`",
+    "this change requires storage.version {}: upgrade every node, then run `flotilla cluster features finalize`",
     needed.number()
 )]
 pub struct LevelTooLow {

@@ -45,7 +45,7 @@ fn parse_strictly<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
     reader.end()?;
 
     match unknown {
-        Some(field) => Err(de::Error::custom(format_args!("this build does not know the field {field}"))),
+        Some(field) => Err(de::Error::custom(format_args!("this version of Flotilla does not know the field {field}"))),
         None => Ok(value),
     }
 }

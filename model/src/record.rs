@@ -47,13 +47,13 @@ pub enum BadBatch {
     #[error("batch of {0} bytes is shorter than its header")]
     Short(usize),
     /// Magic 0 and 1 ended with Kafka 4 (KIP-724).
-    #[error("batch has magic {0}, only 2 is known")]
+    #[error("batch has magic {0}, but only magic 2 is supported")]
     Magic(i8),
     /// The length field does not match the batch.
-    #[error("batch claims {claimed} bytes after its length field and has {has}")]
+    #[error("batch length field is {claimed}, but {has} bytes follow the field")]
     Length { claimed: i32, has: usize },
     /// The record count is not positive, or is not the last offset delta plus one.
-    #[error("batch claims {count} records and a last offset delta of {last_offset_delta}")]
+    #[error("batch has an invalid record count ({count}) or last offset delta ({last_offset_delta})")]
     Count { count: i32, last_offset_delta: i32 },
 }
 

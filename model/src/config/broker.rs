@@ -9,7 +9,7 @@ use super::{Key, Kind, Rule, key};
 pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
 
 const MAX32: i64 = i32::MAX as i64;
-const LATER_TIERED: &str = "tiered storage is not implemented yet.";
+const LATER_TIERED: &str = "tiered storage is not supported.";
 const NO_SEGMENTS: &str = "Flotilla does not store logs in segment files.";
 const ALWAYS_SYNCED: &str = "every record is synced to disk on a majority of replicas before it is acknowledged.";
 const LEVEL: &str = "the broker keeps the producer's compression.";

@@ -7,7 +7,7 @@ use super::Support::{Honoured, Kept, Only};
 use super::share::TAKES_DEAD_LETTERS;
 
 const MAX32: i64 = i32::MAX as i64;
-const LATER_TIERED: &str = "tiered storage is not implemented yet.";
+const LATER_TIERED: &str = "tiered storage is not supported.";
 const NO_SEGMENTS: &str = "Flotilla does not store logs in segment files.";
 const ALWAYS_SYNCED: &str = "every record is synced to disk on a majority of replicas before it is acknowledged.";
 const NO_REPLICA_THROTTLE: &str = "a node's throttle applies to all of its new replicas, and to no others.";

@@ -36,7 +36,8 @@ impl Image {
         match tally.admit(growth, max, || self.stored_bytes()) {
             true => Ok(growth),
             false => Err(command.refused(&format!(
-                "the cluster's metadata may have {} MiB, and has no room for this: delete unused topics, queues, bindings or configs",
+                "the change would exceed the cluster's metadata limit of {} MiB: delete unused topics, queues, \
+                 bindings or configs",
                 max >> 20
             ))),
         }

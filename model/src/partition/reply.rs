@@ -28,25 +28,25 @@ pub enum Reply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum DeadReason {
     /// The entry's header is damaged or of another version.
-    #[error("unintelligible entry: {0}")]
+    #[error("cannot decode the log entry: {0}")]
     Header(String),
     /// The tag belongs to another kind of machine.
-    #[error("an entry with tag {0} does not belong in this group")]
+    #[error("a log entry with tag {0} does not belong in this Raft group")]
     Foreign(u8),
     /// The body of a command cannot be decoded.
-    #[error("unintelligible command")]
+    #[error("cannot decode the command in the log entry")]
     Body,
     /// The entry holds more than an entry may.
-    #[error("the entry holds too many batches or bytes")]
+    #[error("the log entry contains too many batches or bytes")]
     TooLarge,
     /// DeleteRecords beyond the high watermark: OFFSET_OUT_OF_RANGE.
-    #[error("log start {asked} is beyond the high watermark {high_watermark}")]
+    #[error("log start offset {asked} is beyond the high watermark {high_watermark}")]
     LogStartOutOfRange { asked: i64, high_watermark: i64 },
     /// The entry was applied before, or the applied index went back: a bug of the host.
-    #[error("entry {index} offered after {applied} was applied")]
+    #[error("cannot apply log entry {index}: entry {applied} is already applied")]
     AlreadyApplied { index: u64, applied: u64 },
     /// A relocation whose offsets do not fit its range or the log.
-    #[error("the records do not belong where the entry has them")]
+    #[error("the offsets of the compacted records do not match the entry's range or the log")]
     Misplaced,
 }
 

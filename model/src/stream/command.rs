@@ -297,21 +297,23 @@ pub struct Claimed {
 /// Why a command has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StreamRefusal {
-    #[error("there is no such cursor")]
+    #[error("the cursor does not exist")]
     NoCursor,
-    #[error("a cursor of this name exists already")]
+    #[error("a cursor with this name already exists")]
     Exists,
-    #[error("the log has {} cursors already: remove one first", limits::NAMED_CURSORS_MAX)]
+    #[error("the log has reached its limit of {} cursors: remove a cursor first", limits::NAMED_CURSORS_MAX)]
     TooManyCursors,
-    #[error("the name of a cursor or of a consumer may have {} bytes", limits::CURSOR_NAME_BYTES_MAX)]
+    #[error("a cursor name or consumer name must be at most {} bytes long", limits::CURSOR_NAME_BYTES_MAX)]
     LongName,
-    #[error("the cursor holds as many pending messages and consumers as it may: acknowledge some first")]
+    #[error("the cursor has reached its limit of pending messages and consumers: acknowledge some messages first")]
     CursorFull,
-    #[error("the cursors of this log hold as many pending messages as they may: acknowledge some first")]
+    #[error("the cursors of this log have reached their limit of pending messages: acknowledge some messages first")]
     LogFull,
-    #[error("the stream holds as many chosen ids and removed records as it may: trim it first")]
+    #[error("the stream has reached its memory limit for explicit ids and deleted records: trim the stream first")]
     StreamFull,
-    #[error("only a stream with a topic of its own can be changed so, since other consumers would lose messages")]
+    #[error(
+        "other consumers would lose messages: this operation requires a stream that was created with its own topic"
+    )]
     NotOwnTopic,
     #[error(transparent)]
     Id(IdRefusal),
@@ -319,6 +321,6 @@ pub enum StreamRefusal {
     Invalid(#[from] ackset::AckSetRefusal),
     #[error(transparent)]
     Conflict(ConsumerConflict),
-    #[error("the consumer does not hold one of these messages: its lease may have ended")]
+    #[error("a message in the request is not locked by this consumer: the lock may have expired")]
     NotHeld,
 }

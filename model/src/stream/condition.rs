@@ -61,16 +61,16 @@ pub struct KeyEnd {
 /// Why a stream refuses a record for its rules, or for its writer's condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum UnmetCondition {
-    #[error("the record is a duplicate of that at offset {0}")]
+    #[error("the record is a duplicate of the record at offset {0}")]
     Duplicate(i64),
     /// With the offset after the last record of the stream, or of the key.
     #[error("wrong last sequence: {0}")]
     Unexpected(i64),
-    #[error("the last record has another message id")]
+    #[error("the last record does not have the expected message id")]
     #[serde(rename = "UnexpectedOnce")]
     WrongLastMessageId,
     /// The index does not reach back to what the writer has checked.
-    #[error("the last record of the key is not known")]
+    #[error("cannot check the write condition: the last record of the key is unknown")]
     Unchecked,
     #[error("maximum messages exceeded")]
     MessagesMax,
@@ -78,9 +78,9 @@ pub enum UnmetCondition {
     BytesMax,
     #[error("maximum messages per subject exceeded")]
     PerKeyMax,
-    #[error("the stream holds as many keys as it may: purge some")]
+    #[error("the stream has reached its memory limit for keys: purge unused keys")]
     KeysMax,
-    #[error("a stream that keeps messages by subject takes them only from clients of NATS")]
+    #[error("only NATS clients can write to a stream that keeps messages by subject")]
     NeedsKey,
     #[error("the stream is sealed")]
     Sealed,

@@ -68,9 +68,12 @@ pub enum IdRefusal {
     NotGreater,
     #[error("the stream has used the last possible id")]
     Exhausted,
-    #[error("only a stream with a topic of its own takes ids that its writers choose")]
+    #[error("explicit ids require a stream that was created with its own topic")]
     NotOwnTopic,
-    #[error("the stream holds as many chosen ids and deduplication keys as it may: trim it, or let it choose the ids")]
+    #[error(
+        "the stream has reached its memory limit for explicit ids and deduplication keys: trim the stream, or use \
+         auto-generated ids"
+    )]
     StreamFull,
     #[error(transparent)]
     Unmet(#[from] UnmetCondition),

@@ -54,9 +54,9 @@ pub enum OrderedBy {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
-    #[error("there is no rule {0}; the rules are {all}", all = Rules::NAMES.join(", "))]
+    #[error("unknown cursor setting {0}: the valid settings are {all}", all = Rules::NAMES.join(", "))]
     Unknown(String),
-    #[error("{name} cannot be \"{value}\": it is {expected}")]
+    #[error("invalid value \"{value}\" for {name}: must be {expected}")]
     Value { name: String, value: String, expected: &'static str },
 }
 
@@ -89,7 +89,7 @@ impl Rules {
             "delivery.limit" => {
                 let limit = |text: &str| text.parse().ok().filter(|limit| *limit > 0);
                 self.delivery_limit =
-                    given.map(|text| limit(text).ok_or_else(|| wrong("a number from 1 on"))).transpose()?;
+                    given.map(|text| limit(text).ok_or_else(|| wrong("a positive integer"))).transpose()?;
             }
             "ordered.by" => self.ordered_by = given.map(str::parse).transpose().map_err(wrong)?,
             "pins" => self.pins = given.map_or(Ok(false), str::parse).map_err(|_| wrong("true or false"))?,

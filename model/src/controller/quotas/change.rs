@@ -31,11 +31,14 @@ impl QuotaChange {
         for (name, value) in asked {
             let Some(key) = QuotaKey::named(name).filter(|key| value.is_none() || entity.takes(*key)) else {
                 let known: Vec<_> = entity.keys().map(QuotaKey::name).collect();
-                return Err(invalid(format!("'{name:.100}' is no quota of {entity}: use {}", known.join(", "))));
+                return Err(invalid(format!(
+                    "'{name:.100}' is not a valid quota for {entity}: use {}",
+                    known.join(", ")
+                )));
             };
             let value = value.filter(|value| !(key.is_limit() && *value < 0.0));
             if values.insert(key, value.map(|value| thousandths(key, value)).transpose()?).is_some() {
-                return Err(invalid(format!("{name} is given twice")));
+                return Err(invalid(format!("quota {name} is specified more than once")));
             }
         }
         Ok(Self { entity, values })
@@ -77,7 +80,8 @@ impl QuotaEntity {
         let kinds = [self.user.is_some() || self.client_id.is_some(), self.ip.is_some(), self.vhost.is_some()];
         if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err(invalid(
-                "a quota is for a user, a client id or both, or for an address, or for a virtual host",
+                "a quota must apply to exactly one of: a user, a client id, a user with a client id, an IP address, \
+                 or a virtual host",
             ));
         }
         let names = [&self.user, &self.client_id].into_iter().filter_map(|name| match name {
@@ -85,10 +89,12 @@ impl QuotaEntity {
             Some(QuotaName::Default) | None => None,
         });
         if names.chain(&self.vhost).any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
-            return Err(invalid(format!("the name in a quota must have 1 to {NAME_BYTES_MAX} bytes")));
+            return Err(invalid(format!(
+                "the user, client id or virtual host name in a quota must be 1 to {NAME_BYTES_MAX} bytes long"
+            )));
         }
         if let Some(QuotaName::Named(ip)) = &mut self.ip {
-            let parsed = ip.parse::<IpAddr>().map_err(|_| invalid(format!("'{ip:.100}' is no IP address")))?;
+            let parsed = ip.parse::<IpAddr>().map_err(|_| invalid(format!("'{ip:.100}' is not a valid IP address")))?;
             *ip = parsed.to_canonical().to_string();
         }
         Ok(self)

@@ -99,7 +99,7 @@ impl Arguments {
     pub fn parse(args: &Args) -> Result<Self, TopologyError> {
         let (read, _unknown) = Self::parse_known(args)?;
         if read.dead_letter_routing_key.is_some() && read.dead_letter_exchange.is_none() {
-            return Err(refused("x-dead-letter-routing-key", "is given without x-dead-letter-exchange"));
+            return Err(refused("x-dead-letter-routing-key", "requires x-dead-letter-exchange"));
         }
         Ok(read)
     }
@@ -205,37 +205,40 @@ pub(super) fn refused(name: &str, why: impl std::fmt::Display) -> TopologyError 
 fn number(name: &str, value: &ArgValue, min: i64, max: i64) -> Result<i64, TopologyError> {
     match value {
         ArgValue::Int(number) if (min..=max).contains(number) => Ok(*number),
-        ArgValue::Int(number) => Err(refused(name, format!("{number} is not from {min} to {max}"))),
-        other => Err(refused(name, format!("a number is expected, not '{other}'"))),
+        ArgValue::Int(number) => Err(refused(name, format!("must be from {min} to {max}, not {number}"))),
+        other => Err(refused(name, format!("must be an integer, not '{other}'"))),
     }
 }
 
 pub(super) fn text<'a>(name: &str, value: &'a ArgValue) -> Result<&'a str, TopologyError> {
     let text = value.as_text().filter(|text| text.len() <= crate::limits::NAME_BYTES_MAX);
-    text.ok_or_else(|| refused(name, "a short text is expected"))
+    text.ok_or_else(|| refused(name, format!("must be a string of at most {} bytes", crate::limits::NAME_BYTES_MAX)))
 }
 
 fn truth(name: &str, value: &ArgValue) -> Result<bool, TopologyError> {
     match value {
         ArgValue::Bool(value) => Ok(*value),
-        other => Err(refused(name, format!("a truth value is expected, not '{other}'"))),
+        other => Err(refused(name, format!("must be a boolean, not '{other}'"))),
     }
 }
 
 fn one_of<T: Copy>(name: &str, value: &ArgValue, all: &[(&str, T)]) -> Result<T, TopologyError> {
     let given = text(name, value)?;
     let known = all.iter().find(|(known, _)| *known == given).map(|(_, value)| *value);
-    known.ok_or_else(|| refused(name, format!("'{given}' is none of its values")))
+    known.ok_or_else(|| {
+        let valid: Vec<&str> = all.iter().map(|(word, _)| *word).collect();
+        refused(name, format!("must be one of {}, not '{given}'", valid.join(", ")))
+    })
 }
 
 fn backoff(min_ms: Option<i64>, max_ms: Option<i64>) -> Result<Option<Backoff>, TopologyError> {
     match (min_ms, max_ms) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(refused("x-delayed-retry-max", "is given without x-delayed-retry-min")),
+        (None, Some(_)) => Err(refused("x-delayed-retry-max", "requires x-delayed-retry-min")),
         (Some(first_ms), max_ms) => {
             let max_ms = max_ms.unwrap_or(RETRY_MS_MAX.max(first_ms));
             let max = (max_ms >= first_ms).then_some(Backoff { first_ms, max_ms });
-            max.map(Some).ok_or_else(|| refused("x-delayed-retry-max", "is less than x-delayed-retry-min"))
+            max.map(Some).ok_or_else(|| refused("x-delayed-retry-max", "must be at least x-delayed-retry-min"))
         }
     }
 }

@@ -28,7 +28,7 @@ impl ExchangeSpec {
         let text = |name: &str| match args.get(name) {
             None => Ok(None),
             Some(value) => {
-                let why = || refused(format!("invalid arg '{name}': a text is expected"));
+                let why = || refused(format!("invalid arg '{name}': must be a string"));
                 value.as_text().map(|text| Some(text.to_owned())).ok_or_else(why)
             }
         };
@@ -37,9 +37,9 @@ impl ExchangeSpec {
             kind => (false, kind.to_owned()),
         };
         if kind == "x-local-random" {
-            let why = "queues are replicated, so none is local to the publisher's node";
+            let why = "queues are replicated, so no queue is local to the publisher's node";
             return Err(refused(format!(
-                "exchange type '{kind}' is not offered: {why}. Let the consumers share one queue"
+                "exchange type '{kind}' is not supported: {why}. Let the consumers share one queue"
             )));
         }
         let unknown = || refused(format!("unknown exchange type '{kind}'"));
@@ -50,7 +50,11 @@ impl ExchangeSpec {
             (None, Some(property)) if ["message_id", "correlation_id", "timestamp"].contains(&property.as_str()) => {
                 HashOn::Property(property)
             }
-            (None, Some(property)) => return Err(refused(format!("unsupported property '{property}' to hash"))),
+            (None, Some(property)) => {
+                return Err(refused(format!(
+                    "hash-property must be message_id, correlation_id or timestamp, not '{property}'"
+                )));
+            }
             (Some(_), Some(_)) => {
                 return Err(refused("hash-header and hash-property are mutually exclusive".to_owned()));
             }

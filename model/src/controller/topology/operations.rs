@@ -98,21 +98,22 @@ impl fmt::Display for KindRefusal {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, name, operation } = self;
         let why = if *operation == LogOperation::RedisUseConsumer {
-            "has a JetStream consumer or a Kafka share group of this name, which only its own clients use: give the \
-             group another name"
+            "has a JetStream consumer or a Kafka share group with this name, which Redis clients cannot use: choose \
+             another group name"
         } else if *operation == LogOperation::AmqpConsumeAsQueue {
-            "is no queue, so a worker would skip its backlog and lose what it requeues: consume with x-stream-offset, \
-             or give the queue another name"
+            "is not a queue, so this consumer would skip existing messages and lose requeued messages: consume with \
+             x-stream-offset, or give the queue another name"
         } else if *operation == LogOperation::KafkaTransaction {
-            "has a topic of its own, which takes no transactions: write to a plain topic, which every protocol can read"
+            "does not support transactions: write to a plain topic, which every protocol can read"
         } else if *operation == LogOperation::RedisExpire {
-            "cannot expire as a whole: only a stream that a Redis client has made can"
+            "cannot expire: only streams created by a Redis client support expiration"
         } else if kind.rule(*operation) == Rule::Unsealed {
-            "is sealed: nobody changes it, and only NATS' clients and operators delete it"
+            "is sealed (read-only): only NATS clients and operators can delete the stream"
         } else if *kind == LogKind::Bucket {
-            "belongs to NATS: only its clients and operators change or delete it"
+            "belongs to NATS: only NATS clients and operators can change or delete the bucket"
         } else {
-            "may have other consumers, which would lose messages: only a stream with a topic of its own is changed so"
+            "may have other consumers, which would lose messages: this operation requires a stream that was created \
+             with its own topic"
         };
         write!(out, "{kind} '{name}' {why}")
     }
@@ -224,7 +225,7 @@ mod tests {
         for operation in REDIS_CHANGES {
             assert!(image.allows(&own, operation));
             for shared in [&taken_over, &log("jobs", None), &log("orders", Some(Origin::Partition))] {
-                assert!(refusal(&image, shared, operation).contains("a topic of its own"));
+                assert!(refusal(&image, shared, operation).contains("its own topic"));
             }
         }
         assert!(image.allows(&own, GovernTopic) && !image.allows(&taken_over, GovernTopic));

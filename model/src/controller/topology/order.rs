@@ -23,13 +23,13 @@ impl QueueSpec {
 
     fn order(&self, value: &ArgValue) -> Result<OrderedBy, TopologyError> {
         if self.arguments.max_priority.is_some() {
-            return Err(refused(ORDERED_BY, "cannot be given with x-max-priority, which lets messages overtake"));
+            return Err(refused(ORDERED_BY, "cannot be combined with x-max-priority, which reorders messages"));
         }
         if self.stream.is_some() || self.arguments.queue_type.as_deref() == Some("stream") {
-            return Err(refused(ORDERED_BY, "cannot be given for a queue of the type stream"));
+            return Err(refused(ORDERED_BY, "not supported for a queue of type stream"));
         }
         let text = value.as_text().unwrap_or_default();
-        text.parse().map_err(|expected| refused(ORDERED_BY, format!("{expected} is expected, not '{value}'")))
+        text.parse().map_err(|expected| refused(ORDERED_BY, format!("must be {expected}, not '{value}'")))
     }
 }
 

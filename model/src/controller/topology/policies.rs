@@ -79,7 +79,9 @@ impl AppliesTo {
     pub fn named(name: &str) -> Result<Self, TopologyError> {
         let known = Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, value)| value);
         let all = Self::ALL.map(|(name, _)| name).join(", ");
-        known.ok_or_else(|| TopologyError::Precondition(format!("policies cannot apply to '{name}', only to {all}")))
+        known.ok_or_else(|| {
+            TopologyError::Precondition(format!("invalid apply-to value '{name}': must be one of {all}"))
+        })
     }
 
     /// RabbitMQ's name.
@@ -157,9 +159,9 @@ impl Arguments {
             if name == ALTERNATE {
                 text(name, &definition[name])?;
             } else if name.starts_with("federation-") {
-                return Err(refused(format!("'{name}' would bring no message here: Flotilla has no federation")));
+                return Err(refused(format!("'{name}' is not supported: Flotilla has no federation")));
             } else if !WITHOUT_EFFECT.contains(&name) {
-                return Err(refused(format!("invalid arg '{name}': is not known")));
+                return Err(refused(format!("unknown key '{name}'")));
             }
         }
         Ok(read)
@@ -317,8 +319,9 @@ mod tests {
             "invalid policy: 'max-priority' cannot be set by a policy"
         );
         assert_eq!(refused("x-expires", ArgValue::Int(3)), "invalid policy: 'x-expires' cannot be set by a policy");
-        assert_eq!(refused("max-lenght", ArgValue::Int(3)), "invalid policy: invalid arg 'max-lenght': is not known");
-        assert!(refused("expires", ArgValue::Int(0)).contains("0 is not from 1"));
+        assert_eq!(refused("max-lenght", ArgValue::Int(3)), "invalid policy: unknown key 'max-lenght'");
+        let too_small = refused("expires", ArgValue::Int(0));
+        assert!(too_small.contains("must be from 1") && too_small.ends_with("not 0"));
         assert!(AppliesTo::named("topics").is_err());
         assert!(refused("federation-upstream", ArgValue::text("far")).contains("no federation"));
     }

@@ -42,7 +42,7 @@ pub fn age_ms(name: &str, value: &ArgValue) -> Result<i64, TopologyError> {
         digits.parse::<i64>().ok().filter(|count| *count > 0).map(|count| count.saturating_mul(ms))
     };
     AGE_UNITS.into_iter().find_map(in_unit).ok_or_else(|| {
-        let why = format!("'{value}' is no age such as 7D: a positive number with Y, M, D, h, m or s");
+        let why = format!("must be a positive integer with the unit Y, M, D, h, m or s (such as 7D), not '{value}'");
         TopologyError::Precondition(format!("invalid arg '{name}': {why}"))
     })
 }

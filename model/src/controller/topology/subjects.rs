@@ -47,7 +47,7 @@ impl SubjectStream {
     pub fn check_patterns(&self) -> Result<(), String> {
         let subjects = &self.subjects;
         if subjects.len() > SUBJECTS_MAX {
-            return Err(format!("a stream listens to at most {SUBJECTS_MAX} subjects"));
+            return Err(format!("a stream can have at most {SUBJECTS_MAX} subjects"));
         }
         for (place, pattern) in subjects.iter().enumerate() {
             if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {

@@ -118,21 +118,24 @@ pub struct Changed {
 /// Why a request of a transaction is refused. Variants are only ever added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TransactionCode {
-    #[error("a transactional id has 1 to 1024 bytes, and so has a group id")]
+    #[error("a transactional id or group id must be 1 to 1024 bytes long")]
     InvalidId,
     #[error("the transaction's timeout must be positive, and at most transaction.max.timeout.ms")]
     InvalidTimeout,
     #[error("the transactional id is unknown or has another producer id: initialize the producer again")]
     InvalidProducerIdMapping,
-    #[error("the producer is fenced: another one has its transactional id, or its transaction was aborted for it")]
+    #[error(
+        "the producer is fenced: another producer uses the same transactional id, or the coordinator aborted the \
+         transaction"
+    )]
     ProducerFenced,
-    #[error("the producer has a newer epoch by now")]
+    #[error("the producer epoch in the request is stale")]
     InvalidProducerEpoch,
-    #[error("the transaction is not open, has ended otherwise, or does not include the partition or group")]
+    #[error("the transaction is not open, ended with a different result, or does not include the partition or group")]
     InvalidTxnState,
-    #[error("the producer's last transaction has not finished yet: ask again")]
+    #[error("the producer's previous transaction is still completing: try again")]
     ConcurrentTransactions,
-    #[error("the coordinator holds as many transactional ids as it may, or the transaction as many partitions")]
+    #[error("the limit of transactional ids per coordinator or of partitions per transaction is reached")]
     Full,
     #[error(transparent)]
     Group(#[from] Code),

@@ -215,28 +215,28 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AckSetRefusal {
     /// A range is empty or lies beyond the end of the log.
-    #[error("not ranges of offsets of this log")]
+    #[error("an offset range is empty or beyond the end of the log")]
     Ranges,
     /// The facts do not ascend, or name records that do not exist.
-    #[error("not facts of records of this log")]
+    #[error("the message metadata is out of order or refers to records that do not exist")]
     Facts,
     /// The command exceeds a limit on messages or cursors.
-    #[error("more than one command may say")]
+    #[error("the request exceeds the limit on the number of messages or cursors")]
     TooMany,
     /// The cursor would exceed its memory limit. Settling delivered messages makes room.
-    #[error("the cursor remembers as much as it may")]
+    #[error("the cursor has reached its memory limit: acknowledge delivered messages first")]
     Full,
     /// No message is dead at this offset.
-    #[error("no dead message at this offset")]
+    #[error("the message at this offset is not waiting to be dead-lettered")]
     NotDead,
     /// The same target twice, or too many.
-    #[error("the targets of a dead message must be few and distinct")]
+    #[error("the message has too many dead-letter targets, or a duplicate target")]
     Targets,
     /// No dead letter to the target has this number.
-    #[error("no letter of this number was given to the target")]
+    #[error("no dead-lettered message with this sequence number exists for the target")]
     Number,
     /// An offset outside of the log.
-    #[error("an offset outside of the log")]
+    #[error("the offset is out of range for the log")]
     OutOfRange,
 }
 
