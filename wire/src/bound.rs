@@ -129,7 +129,7 @@ impl<'a> Scan<'a> {
 
     fn array(&mut self, name: &'static str, element: &'static Kind, count: usize) -> Result<()> {
         if count > self.rest.len() {
-            return Err(self.malformed(name, "array longer than the bytes present"));
+            return Err(self.malformed(name, "array length exceeds the available data"));
         }
         self.charge(name, count)?;
         if let Kind::Fixed(size) = element {
@@ -141,7 +141,7 @@ impl<'a> Scan<'a> {
     fn tagged_fields(&mut self, known: &'static [Field]) -> Result<()> {
         let count = self.varint("tagged fields")? as usize;
         if count > self.rest.len() / 2 {
-            return Err(self.malformed("tagged fields", "more than the bytes present"));
+            return Err(self.malformed("tagged fields", "count exceeds the available data"));
         }
         self.charge("tagged fields", count)?;
         let mut next_tag = 0u64;
@@ -210,7 +210,7 @@ impl<'a> Scan<'a> {
             let byte = self.byte(name)?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                return u32::try_from(value).map_err(|_| self.malformed(name, "varint above 32 bits"));
+                return u32::try_from(value).map_err(|_| self.malformed(name, "varint exceeds 32 bits"));
             }
         }
         Err(self.malformed(name, "varint longer than 5 bytes"))
@@ -225,18 +225,20 @@ impl<'a> Scan<'a> {
     }
 
     fn take(&mut self, name: &'static str, length: usize) -> Result<&'a [u8]> {
-        let (taken, rest) =
-            self.rest.split_at_checked(length).ok_or_else(|| self.malformed(name, "longer than the bytes present"))?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or_else(|| self.malformed(name, "length exceeds the available data"))?;
         self.rest = rest;
         Ok(taken)
     }
 
     fn null(&self, name: &'static str, nullable: bool) -> Result<()> {
-        if nullable { Ok(()) } else { Err(self.malformed(name, "null where none may be")) }
+        if nullable { Ok(()) } else { Err(self.malformed(name, "must not be null")) }
     }
 
     fn finish(&self, what: &'static str) -> Result<()> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed(what, "ended early")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed(what, "unexpected trailing data")) }
     }
 
     fn malformed(&self, what: &'static str, problem: &'static str) -> Error {

@@ -29,7 +29,7 @@ pub enum Compression {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
     /// The decompressed bytes would pass the caller's cap.
-    #[error("decompressed size passes the cap of {max} bytes")]
+    #[error("decompressed size exceeds the limit of {max} bytes")]
     TooLarge { max: usize },
     /// Not valid data of this compression.
     #[error("corrupt {} data", .codec.name())]

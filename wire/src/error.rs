@@ -17,14 +17,14 @@ pub enum Error {
         max: usize,
     },
     /// The API is not in [`crate::kafka::versions`].
-    #[error("api key {key} is not served")]
+    #[error("API key {key} is not supported")]
     UnknownApi { key: i16, correlation_id: i32 },
     /// The API is served, this version of it is not. ApiVersions is answered (KIP-511), Produce 0-2 through
     /// [`crate::kafka::produce_legacy`]; otherwise close.
-    #[error("{} version {version} is not served", .api.name())]
+    #[error("{} version {version} is not supported", .api.name())]
     UnsupportedVersion { api: ApiKey, version: i16, correlation_id: i32 },
     /// The bytes do not follow the schema: too short, too long, null where none may be, a bad length.
-    #[error("{what}: {problem} with {remaining} bytes left")]
+    #[error("cannot decode {what}: {problem} ({remaining} bytes remaining)")]
     Malformed {
         /// The field being read.
         what: &'static str,

@@ -83,7 +83,7 @@ impl<'a> Parser<'a> {
     fn varint_sized(&mut self) -> &'a [u8] {
         let width = self.0.iter().position(|byte| *byte < 0x80).unwrap() + 1;
         let zigzag = self.take(width).iter().rfold(0_usize, |number, byte| number * 128 + usize::from(byte & 0x7f));
-        assert_eq!(zigzag & 1, 0, "a negative length");
+        assert_eq!(zigzag & 1, 0, "a length field is negative");
         self.take(zigzag / 2)
     }
 

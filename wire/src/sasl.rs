@@ -13,13 +13,13 @@ pub use hash::{Hash, Keys, Salting};
 pub enum Error {
     #[error("the SASL message is malformed")]
     Malformed,
-    #[error("the client asks to act as another user")]
+    #[error("the SASL authorization id must be empty or match the user name")]
     OtherIdentity,
-    #[error("the client asks for channel binding, a delegation token or another extension")]
+    #[error("SCRAM channel binding, delegation tokens and other extensions are not supported")]
     Unsupported,
-    #[error("the nonce is not the one of this exchange")]
+    #[error("the SCRAM nonce does not match this authentication attempt")]
     Nonce,
-    #[error("the proof does not fit the password")]
+    #[error("the SCRAM proof does not match the password")]
     Proof,
 }
 

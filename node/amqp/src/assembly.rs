@@ -46,7 +46,10 @@ impl Memory {
                 return Ok(held);
             }
             if !was_low && !self.disks_low.has_changed().unwrap_or_default() {
-                return Err(failure!(ResourceError, "no room for a message of {bytes} bytes within {BODY_TIME:?}"));
+                return Err(failure!(
+                    ResourceError,
+                    "timed out after {BODY_TIME:?} waiting for memory for a message of {bytes} bytes"
+                ));
             }
         }
     }
@@ -110,8 +113,12 @@ impl Assembly {
                 body.push(frame.payload)?;
                 Self::Body(body)
             }
-            (Self::Idle, kind) => return Err(failure!(UnexpectedFrame, "a method frame is expected, not {kind:?}")),
-            (_, kind) => return Err(failure!(UnexpectedFrame, "content is expected, not a frame of kind {kind:?}")),
+            (Self::Idle, kind) => {
+                return Err(failure!(UnexpectedFrame, "expected a method frame, got a {kind:?} frame"));
+            }
+            (_, kind) => {
+                return Err(failure!(UnexpectedFrame, "expected the next content frame, got a {kind:?} frame"));
+            }
         };
         let (command, rest) = next.finish();
         if command.as_ref().is_some_and(|command| command.content.is_some()) {
@@ -155,7 +162,11 @@ impl Body {
         self.came_bytes += part.len() as u64;
         let announced = self.header.body_bytes;
         if self.came_bytes > announced {
-            return Err(failure!(UnexpectedFrame, "{} bytes of body instead of {announced}", self.came_bytes));
+            return Err(failure!(
+                UnexpectedFrame,
+                "received {} bytes of message body, but the content header declares {announced}",
+                self.came_bytes
+            ));
         }
         if announced > BODY_BYTES_MAX {
             return Ok(());

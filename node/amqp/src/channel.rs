@@ -216,7 +216,7 @@ impl Channel {
             Method::Tx(tx::Method::Select(_)) => self.select_transactions()?,
             Method::Tx(tx::Method::Commit(_)) => self.commit().await?,
             Method::Tx(tx::Method::Rollback(_)) => self.roll_back()?,
-            other => return Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
+            other => return Err(failure!(CommandInvalid, "a client must not send {}", other.name())),
         }
         Ok(ControlFlow::Continue(()))
     }

@@ -76,7 +76,7 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
     if let End::Failed(failure) = &end
         && failure.code == ReplyCode::ResourceError
     {
-        tracing::warn!(%peer, %failure, "an amqp connection is closed for a limit of this node");
+        tracing::warn!(%peer, %failure, "closed an AMQP connection because of a resource limit on this node");
     }
     let why = match end {
         End::Closed => return,
@@ -117,7 +117,7 @@ async fn live(
             close_handshake(&end, input, output).await;
             return end;
         }
-        Err(_elapsed) => return End::Dropped("the handshake takes too long".to_owned()),
+        Err(_elapsed) => return End::Dropped("the handshake timed out".to_owned()),
     };
     let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library } = agreed;
     let access = &shared.rooms.access;
@@ -230,7 +230,7 @@ impl Connection<'_> {
     fn check_deadlines(&mut self) -> Result<(), End> {
         for (number, slot) in &mut self.channels {
             if slot.assembly.is_late_after(DEADLINE_CHECK) {
-                return Err(failure!(ResourceError, "the body of a message on channel {number} does not come").into());
+                return Err(failure!(ResourceError, "timed out waiting for a message body on channel {number}").into());
             }
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Connection<'_> {
             }
             Method::Channel(channel::Method::Close(_) | channel::Method::CloseOk(_)) => true,
             Method::Connection(_) => {
-                return Err(failure!(CommandInvalid, "{} on a channel", command.method.name()).into());
+                return Err(failure!(CommandInvalid, "{} is allowed only on channel 0", command.method.name()).into());
             }
             _ => false,
         };
@@ -277,7 +277,7 @@ impl Connection<'_> {
             _ => return Err(failure!(ChannelError, "expected 'channel.open' on channel {number}").of(id).into()),
         }
         if number > self.channel_max {
-            return Err(failure!(NotAllowed, "channel {number} is above channel_max {}", self.channel_max)
+            return Err(failure!(NotAllowed, "channel {number} exceeds channel_max {}", self.channel_max)
                 .of(id)
                 .into());
         }
@@ -294,7 +294,7 @@ impl Connection<'_> {
     /// Handles a frame on channel 0.
     fn own(&mut self, frame: Frame) -> Result<(), End> {
         if frame.kind != Kind::Method {
-            return Err(failure!(UnexpectedFrame, "{:?} on channel 0", frame.kind).into());
+            return Err(failure!(UnexpectedFrame, "{:?} frame is not allowed on channel 0", frame.kind).into());
         }
         let id = Method::id_of(&frame.payload).unwrap_or_default();
         match Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))? {
@@ -305,7 +305,7 @@ impl Connection<'_> {
                 self.session.output.put_method(0, connection::UpdateSecretOk {});
                 Ok(())
             }
-            other => Err(failure!(CommandInvalid, "{} on channel 0", other.name()).of(id).into()),
+            other => Err(failure!(CommandInvalid, "unexpected method {} on channel 0", other.name()).of(id).into()),
         }
     }
 }
@@ -315,7 +315,7 @@ fn channel_end(ended: Result<failure::Result<()>, tokio::task::JoinError>) -> Re
         Ok(ended) => ended.map_err(End::Failed),
         Err(error) if error.is_panic() => {
             tracing::error!(%error, "an amqp channel panicked");
-            Err(failure!(InternalError, "the channel failed").into())
+            Err(failure!(InternalError, "a channel failed unexpectedly; see the node's log").into())
         }
         Err(_aborted) => Ok(()),
     }

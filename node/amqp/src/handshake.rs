@@ -86,9 +86,12 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let connection::Method::Open(open) = self.method().await? else { return Err(out_of_order("open")) };
         if !self.has_place {
             let max = self.shared.rooms.config().limits.connections_max;
-            return Err(failure!(NotAllowed, "this node has no place for another connection, {max} are open")
-                .of(OPEN)
-                .into());
+            return Err(failure!(
+                NotAllowed,
+                "this node has no place for another connection: its limit of {max} connections is reached"
+            )
+            .of(OPEN)
+            .into());
         }
         let vhost = open.virtual_host.to_str().unwrap_or_default().to_owned();
         let allowed = self.shared.rooms.access.authorize(&caller, Read, Resource::vhost(&vhost));
@@ -114,7 +117,10 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             return match Method::decode(payload).map_err(|error| Failure::wire(&error))? {
                 Method::Connection(connection::Method::Close(_)) => Err(End::Closed),
                 Method::Connection(method) => Ok(method),
-                other => Err(failure!(CommandInvalid, "{} on a connection that is not open", other.name()).into()),
+                other => {
+                    Err(failure!(CommandInvalid, "{} is not allowed before the connection is open", other.name())
+                        .into())
+                }
             };
         }
     }
@@ -122,7 +128,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     /// Applies the client's limits. Returns the highest channel number.
     fn tune(&mut self, chosen: &connection::TuneOk) -> Result<u16, Failure> {
         let refused = |what, value: u32, max: u32| {
-            failure!(NotAllowed, "negotiated {what} = {value} is outside of what the server allows ({max})")
+            failure!(NotAllowed, "negotiated {what} = {value} is outside the allowed range (maximum {max})")
         };
         let channel_max = if chosen.channel_max == 0 { CHANNEL_MAX } else { chosen.channel_max };
         if channel_max > CHANNEL_MAX {
@@ -148,15 +154,19 @@ async fn log_in(shared: &Shared, caller: &Caller, start_ok: &connection::StartOk
         // Clients retry after this code. They take a refusal, or a silent close at this point, for final.
         Err(unsure @ AccessError::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),
         Err(_) if is_capable(&start_ok.client_properties, "authentication_failure_close") => {
-            let hint = if mechanism == "EXTERNAL" { " No certificate was shown, or it names no user." } else { "" };
+            let hint = if mechanism == "EXTERNAL" {
+                " The client certificate is missing or does not identify a user."
+            } else {
+                ""
+            };
             Err(failure!(AccessRefused, "Login was refused using authentication mechanism {mechanism}.{hint}").into())
         }
-        Err(_) => Err(End::Dropped(format!("login refused, mechanism {mechanism}"))),
+        Err(_) => Err(End::Dropped(format!("authentication failed with mechanism {mechanism}"))),
     }
 }
 
 fn out_of_order(expected: &str) -> End {
-    failure!(CommandInvalid, "connection.{expected} is expected").into()
+    failure!(CommandInvalid, "expected connection.{expected}").into()
 }
 
 fn start(mechanisms: &'static str) -> connection::Start {

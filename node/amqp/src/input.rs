@@ -23,10 +23,10 @@ pub enum Error {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The client closed the connection.
-    #[error("the client closed the connection without saying so")]
+    #[error("the client disconnected without sending connection.close")]
     Ended,
     /// Neither frames nor heartbeats came.
-    #[error("nothing was heard for {0:?}")]
+    #[error("received no frames or heartbeats from the client for {0:?}")]
     Silent(Duration),
 }
 

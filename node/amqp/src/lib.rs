@@ -99,7 +99,7 @@ async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
 async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
         while let Err(error) = rooms.queues.delete_owned(&queue).await {
-            tracing::debug!(queue = queue.name, %error, "an exclusive queue outlives its connection");
+            tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
             tokio::time::sleep(CLEAN_UP_AGAIN).await;
         }
     }

@@ -59,7 +59,7 @@ impl Output {
         let max = self.frame_bytes_max();
         self.buffer.put(|buffer| {
             if let Err(error) = frame::put_method(buffer, channel, &method, max) {
-                tracing::warn!(method = method.name(), %error, "an answer cannot be written");
+                tracing::warn!(method = method.name(), %error, "cannot encode an AMQP response");
             }
         });
     }

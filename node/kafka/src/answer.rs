@@ -15,9 +15,9 @@ pub enum Error {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// A transfer took longer than a live peer needs.
-    #[error("the peer is too slow: {bytes} bytes not moved in time")]
+    #[error("the client is too slow: a transfer of {bytes} bytes timed out")]
     Slow { bytes: usize },
-    #[error("the peer has sent no request for too long")]
+    #[error("timed out waiting for a request from the client")]
     Idle,
     /// The protocol has no response that could carry this error.
     #[error("{0}")]
@@ -27,7 +27,7 @@ pub enum Error {
     Access(#[from] AccessError),
     #[error(transparent)]
     Limit(#[from] LimitReached),
-    #[error("a produce has waited too long for its quota")]
+    #[error("a Produce request timed out while it was throttled by a quota")]
     Throttled,
 }
 

@@ -139,7 +139,7 @@ pub(super) fn node(id: NodeId) -> i32 {
 fn nodes(ids: &[i32]) -> Result<Vec<NodeId>, KafkaError> {
     let node = |id: &i32| match u32::try_from(*id) {
         Ok(id) => Ok(NodeId(id)),
-        Err(_) => Err(KafkaError::new(ErrorCode::InvalidReplicaAssignment, format!("{id} is no broker id"))),
+        Err(_) => Err(KafkaError::new(ErrorCode::InvalidReplicaAssignment, format!("{id} is not a valid broker id"))),
     };
     ids.iter().map(node).collect()
 }
@@ -174,7 +174,7 @@ fn served_batch(stored: &StoredBatch) -> Result<ServedBatch, ErrorCode> {
     let enveloped = envelope::for_kafka(&stored.bytes);
     let bytes = enveloped.as_ref().unwrap_or(&stored.bytes);
     ServedBatch::new(bytes, stored.base_offset, stored.leader_epoch).map_err(|error| {
-        tracing::error!(%error, offset = stored.base_offset, "a stored batch is not readable");
+        tracing::error!(%error, offset = stored.base_offset, "cannot read a stored record batch");
         ErrorCode::CorruptMessage
     })
 }

@@ -242,7 +242,7 @@ async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Logi
     let bytes = reader.read_u32().await? as usize;
     if bytes > LOGIN_FRAME_BYTES_MAX {
         login.admit()?;
-        return Err(Error::Refused("the frame is too large for a login"));
+        return Err(Error::Refused("the request exceeds the size limit for authentication"));
     }
     let mut frame = vec![0; bytes];
     reader.read_exact(&mut frame).await?;

@@ -116,7 +116,7 @@ impl Login {
 
         self.requests += 1;
         if self.requests > REQUESTS_MAX {
-            return Err(Error::Refused("too many requests without a login"));
+            return Err(Error::Refused("too many requests before authentication"));
         }
         Ok(Some(self.began + WITHIN))
     }
@@ -175,10 +175,10 @@ impl Login {
 
     fn let_pass(&mut self) -> Result<(), Error> {
         if self.exchange.is_some() {
-            return Err(Error::Refused("a request in the middle of a login"));
+            return Err(Error::Refused("unexpected request during SASL authentication"));
         }
         if self.session.as_ref().and_then(|session| session.ends).is_some_and(|ends| Instant::now() > ends) {
-            return Err(Error::Refused("the login has outlived login.lifetime"));
+            return Err(Error::Refused("the SASL session expired (login.lifetime) without reauthentication"));
         }
         self.admit()?;
 
@@ -197,7 +197,7 @@ impl Login {
 
         let code = match chosen {
             _ if self.exchange.is_some() || is_another => {
-                self.failure = Some("a second handshake within a login, or for another mechanism");
+                self.failure = Some("SaslHandshake was repeated during authentication, or changed the mechanism");
                 ErrorCode::IllegalSaslState
             }
             // The connection stays, since franz-go tries its next mechanism on it.
@@ -222,7 +222,7 @@ impl Login {
         let mut fail = |code: ErrorCode, message: String| {
             response.error_code = code.code();
             response.error_message = Some(message.into());
-            Some("the login has failed")
+            Some("authentication failed")
         };
 
         match self.step(&request.auth_bytes).await {
@@ -242,7 +242,8 @@ impl Login {
 
     /// Takes the client's next token, and returns the server's.
     async fn step(&mut self, token: &[u8]) -> Result<Bytes, Error> {
-        let mut exchange = self.exchange.take().ok_or(Error::Refused("SaslAuthenticate without a SaslHandshake"))?;
+        let mut exchange =
+            self.exchange.take().ok_or(Error::Refused("SaslAuthenticate must follow a SaslHandshake"))?;
         let access = self.access().clone();
         let (principal, last) = match (exchange.mechanism, exchange.scram.take()) {
             (Mechanism::Plain, _) => match Plain::read(token) {

@@ -69,7 +69,7 @@ fn refuse(error: wire::Error, frame: Bytes) -> Result<Request, Error> {
         ApiKey::ApiVersions => api::api_versions::unsupported(correlation_id)?,
         ApiKey::Produce if (0..=2).contains(&version) => match produce_legacy::refuse(frame)? {
             Some(refusal) => refusal,
-            None => return Err(Error::Refused("a produce of an old version without acks cannot be answered")),
+            None => return Err(Error::Refused("Produce versions 0 to 2 are not supported (the request has acks=0)")),
         },
         _ => return Err(error.into()),
     };
@@ -137,7 +137,7 @@ fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {
         ApiKey::DescribeUserScramCredentials => typed(call, body, api::describe_user_scram_credentials::answer),
         ApiKey::AlterUserScramCredentials => typed(call, body, api::alter_user_scram_credentials::answer),
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
-            Box::pin(ready(Err(Error::Refused("`login` answers this"))))
+            Box::pin(ready(Err(Error::Refused("unexpected SASL request"))))
         }
     }
 }

@@ -77,7 +77,7 @@ impl<'a> PageSender<'a> {
             None => flow.send(message, Recipients::ReadersOf(flow.cursor.stream.name())),
         };
         if !is_received {
-            return Err(StreamError::Limit("no subscriber takes the messages".to_owned()));
+            return Err(StreamError::Limit("no subscriber is receiving the consumer's messages".to_owned()));
         }
 
         flow.sent.lock().sequences = Some((delivery.sequence, entry.position.offset + 1));

@@ -102,7 +102,7 @@ async fn converse(
         Ok(()) if !stop.is_stopped() => linger(reader).await,
         Err(slow @ WriteError::Slow) => {
             client.shared.metrics().traffic.subjects.slow_consumers.inc();
-            tracing::info!(address = %greeting.from, "a NATS client is closed, because it does not read its messages");
+            tracing::info!(address = %greeting.from, "disconnected a slow NATS client that was not reading messages");
             return Err(slow.to_string());
         }
         _ => {}

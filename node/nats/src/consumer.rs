@@ -188,7 +188,9 @@ impl Consumer {
             expires_ms: json::ms(*inactive_threshold),
             pushes_to: Some(push.deliver_subject.clone()).filter(|subject| !subject.is_empty()),
             protocol_config: note.ok_or_else(|| {
-                Failure::consumer_config(format!("a configuration may have {CONFIG_BYTES_MAX} bytes"))
+                Failure::consumer_config(format!(
+                    "consumer configuration exceeds the limit of {CONFIG_BYTES_MAX} bytes"
+                ))
             })?,
             consumers_max: None,
             paused_until_ms: self.paused_until_ms,
@@ -257,13 +259,14 @@ impl Config {
             (
                 !subject::is_name(&self.name),
                 10103,
-                "a consumer name has up to 255 bytes, and no blank, '.', '*', '>', '/' or '\\'",
+                "consumer name must be 1 to 255 bytes long, without whitespace, '.', '*', '>', '/' or '\\'",
             ),
-            (self.replay_policy == Replay::Original, 10012, "the field replay_policy can only be instant"),
+            (self.replay_policy == Replay::Original, 10012, "replay_policy original is not supported: use instant"),
             (
                 numbers.any(i64::is_negative) || acks.backoff.iter().any(|it| *it <= 0),
                 10012,
-                "a time or a count is negative",
+                "inactive_threshold, ack_wait, idle_heartbeat and max_waiting must not be negative, \
+                 and backoff values must be positive",
             ),
             (
                 !self.filter_subject.is_empty() && !self.filter_subjects.is_empty(),
@@ -275,12 +278,12 @@ impl Config {
             (
                 (start.deliver_policy == Deliver::ByStartSequence) != (start.opt_start_seq > 0),
                 10094,
-                "opt_start_seq and the deliver policy by_start_sequence need each other",
+                "opt_start_seq and the deliver policy by_start_sequence must be set together",
             ),
             (
                 (start.deliver_policy == Deliver::ByStartTime) == start.opt_start_time.is_empty(),
                 10094,
-                "opt_start_time and the deliver policy by_start_time need each other",
+                "opt_start_time and the deliver policy by_start_time must be set together",
             ),
             (is_push && subject::has_wildcard(&push.deliver_subject), 10079, "consumer deliver subject has wildcards"),
             (is_push && pulls.max_waiting != 0, 10080, "consumer in push mode can not set max waiting"),
@@ -319,7 +322,7 @@ impl Config {
             (self.acks.ack_policy != known.acks.ack_policy, "ack policy"),
             (
                 self.push.deliver_subject.is_empty() != known.push.deliver_subject.is_empty(),
-                "the choice of push or pull",
+                "consumer type (push or pull)",
             ),
             (self.push.idle_heartbeat != known.push.idle_heartbeat, "heart beats"),
             (self.push.flow_control != known.push.flow_control, "flow control"),

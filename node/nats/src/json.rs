@@ -14,7 +14,9 @@ pub const NANOS_PER_SECOND: i64 = 1_000 * NANOS_PER_MS;
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let invalid = |why: &dyn std::fmt::Display| Failure::new(400, 10025, format!("invalid JSON: {why}"));
     if bytes.len() > BYTES_MAX || depth(bytes) > DEPTH_MAX {
-        return Err(invalid(&format_args!("a request may have {BYTES_MAX} bytes and {DEPTH_MAX} levels")));
+        return Err(invalid(&format_args!(
+            "request exceeds the limit of {BYTES_MAX} bytes or {DEPTH_MAX} nesting levels"
+        )));
     }
 
     let text = if matches!(bytes.trim_ascii(), b"" | b"null") { b"{}" } else { bytes };

@@ -172,7 +172,7 @@ async fn admit(
     let subjects = &shared.rooms.subjects;
     let session = subjects.session(caller, vhost).map_err(|_| VIOLATION)?;
     if !subjects.queues().has_vhost(vhost) {
-        return Err(format!("There is no virtual host {vhost}"));
+        return Err(format!("Virtual host {vhost} does not exist"));
     }
 
     registered.set_name(options.name.as_str().unwrap_or_default());

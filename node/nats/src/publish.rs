@@ -28,7 +28,7 @@ pub fn store<'a>(
     let stream = client.stream_of(&listening);
     let storing = if held.is_spare && client.shared.is_majority_gone(listening.stream.group()) {
         client.shared.metrics().traffic.subjects.refused.inc();
-        Err(Failure::unavailable("the stream has had no majority for 5 s, and the message is not stored"))
+        Err(Failure::unavailable("the message was not stored: the stream has had no quorum for 5 s"))
     } else {
         storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?))
     };
@@ -71,7 +71,7 @@ fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> 
         let text = str::from_utf8(value).unwrap_or_default();
         let sequence = || {
             let number = text.parse().ok().filter(|number| *number >= 0);
-            number.map(Some).ok_or_else(|| Failure::bad_request(format!("the header {name} is no sequence")))
+            number.map(Some).ok_or_else(|| Failure::bad_request(format!("the header {name} must be a sequence number")))
         };
         match name {
             "Nats-Msg-Id" => storing.id = Some(value.to_vec()),

@@ -150,8 +150,9 @@ impl StreamConfig {
         };
 
         let note = serde_json::to_string(self).ok().filter(|note| note.len() <= NOTE_BYTES_MAX);
-        let note =
-            note.ok_or_else(|| Failure::stream_config(format!("a configuration may have {NOTE_BYTES_MAX} bytes")))?;
+        let note = note.ok_or_else(|| {
+            Failure::stream_config(format!("stream configuration exceeds the limit of {NOTE_BYTES_MAX} bytes"))
+        })?;
         Ok(SubjectStream { subjects: subjects.clone(), limits, note })
     }
 }
@@ -222,7 +223,10 @@ impl Config {
             self.limits;
         let marker_ttl = self.limits.subject_delete_marker_ttl;
         let objections = [
-            (!is_name(&self.name), "a stream name has up to 255 bytes, and no blank, '.', '*', '>', '/' or '\\'"),
+            (
+                !is_name(&self.name),
+                "stream name must be 1 to 255 bytes long, without whitespace, '.', '*', '>', '/' or '\\'",
+            ),
             (max_age < 0 || duplicate_window < 0, "max age and duplicates window can not be negative"),
             (max_age > 0 && duplicate_window > max_age, "duplicates window can not be larger then max age"),
             (
@@ -238,7 +242,10 @@ impl Config {
                 "subject delete marker TTL must be at least 1 second",
             ),
             (self.deny_purge && self.allow_rollup_hdrs, "roll-ups require the purge permission"),
-            (self.max_msg_size > i32::MAX.into() || self.max_consumers > i32::MAX.into(), "a limit is too large"),
+            (
+                self.max_msg_size > i32::MAX.into() || self.max_consumers > i32::MAX.into(),
+                "max_msg_size and max_consumers must be at most 2147483647",
+            ),
         ];
         objections.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why)
     }

@@ -232,7 +232,7 @@ impl Client {
         };
         if !is_current {
             return Err(Failure::Unavailable(
-                "this node cannot tell whether the key exists: it reaches no controller".to_owned(),
+                "this node cannot check whether the key exists: the controller is unreachable".to_owned(),
             ));
         }
         Ok(())

@@ -177,9 +177,9 @@ pub fn absent(verb: Verb, words: Words<'_>, failure: &Failure) -> Result<Reply> 
         | Verb::XGroupSetId
         | Verb::XGroupDestroy
         | Verb::XGroupCreateConsumer
-        | Verb::XGroupDelConsumer => {
-            Failure::err("The XGROUP subcommand requires the key to exist. CREATE makes an empty stream with MKSTREAM.")
-        }
+        | Verb::XGroupDelConsumer => Failure::err(
+            "The XGROUP subcommand requires the key to exist. Use CREATE with MKSTREAM to create an empty stream.",
+        ),
         _ => Failure::NoKey,
     })
 }

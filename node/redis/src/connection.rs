@@ -118,7 +118,7 @@ async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
             if matches!(error, WriteError::Slow) {
                 client.shared.metrics().traffic.channels.slow_clients.inc();
                 let address = client.caller().address;
-                tracing::info!(%address, "a Redis client is closed, because it does not read");
+                tracing::info!(%address, "disconnected a slow Redis client that was not reading from its connection");
             }
             End::Failed(error.to_string())
         }

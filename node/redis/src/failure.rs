@@ -52,7 +52,7 @@ impl Failure {
 
     /// For a reply that is begun, which no error can follow.
     pub fn cut(why: impl std::fmt::Display) -> Self {
-        Self::End(End::Failed(format!("a reply cannot be finished: {why}")))
+        Self::End(End::Failed(format!("cannot complete the reply: {why}")))
     }
 }
 
@@ -82,12 +82,14 @@ impl From<StreamError> for Failure {
             StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater)) => {
                 Self::err("The ID specified in XADD is equal or smaller than the target stream top item")
             }
-            StreamError::Refused(StreamRefusal::CursorFull) => {
-                Self::denied("the group holds as many pending entries and consumers as it may: XACK first")
-            }
-            StreamError::Refused(StreamRefusal::LogFull) => {
-                Self::denied("the groups of this stream hold as many pending entries as they may: XACK first")
-            }
+            StreamError::Refused(StreamRefusal::CursorFull) => Self::denied(
+                "the consumer group has reached its limit of pending entries and consumers: \
+                 acknowledge entries with XACK first",
+            ),
+            StreamError::Refused(StreamRefusal::LogFull) => Self::denied(
+                "the stream has reached its limit of pending entries across all consumer groups: \
+                 acknowledge entries with XACK first",
+            ),
             StreamError::Forbidden(forbidden) => forbidden.into(),
             StreamError::Unavailable(_) => Self::Unavailable(error.to_string()),
             other => Self::denied(other),

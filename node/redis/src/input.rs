@@ -160,7 +160,9 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             }
 
             while !is_stranger && bytes > covered {
-                timeout(STALL, hold.step(&self.allowance, self.client)).await.map_err(|_| late("finds no memory"))?;
+                timeout(STALL, hold.step(&self.allowance, self.client))
+                    .await
+                    .map_err(|_| late("timed out waiting for memory"))?;
                 covered += STEP_BYTES;
                 step_until = Some(Instant::now() + STEP_WITHIN);
             }
@@ -177,7 +179,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
                     biased;
                     own = self.own.clone().acquire_many_owned(bytes.max(UNIT_BYTES) as u32) => hold.own = own.ok(),
                     held = timeout(STALL, self.allowance.frame(bytes)) => {
-                        hold.budget.push(held.map_err(|_| late("finds no memory"))?);
+                        hold.budget.push(held.map_err(|_| late("timed out waiting for memory"))?);
                     }
                 }
             }
@@ -192,8 +194,8 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         let mut room = (&mut self.bytes).limit(READ_BYTES);
         let read = self.socket.read_buf(&mut room);
         let read = match until {
-            Some(until) if until <= Instant::now() => return Err(late("comes too late")),
-            Some(until) => timeout_at(until, read).await.map_err(|_| late("comes too late"))?,
+            Some(until) if until <= Instant::now() => return Err(late("was not received in time")),
+            Some(until) => timeout_at(until, read).await.map_err(|_| late("was not received in time"))?,
             None => read.await,
         };
         if read.is_ok_and(|count| count > 0) { Ok(()) } else { Err(Ended::Connection(End::Closed)) }

@@ -33,7 +33,7 @@ const RUNNING_MAX: usize = 1_024;
 /// The largest XREAD or XREADGROUP, enough for 2,000 keys.
 const READ_BYTES_MAX: usize = 256 << 10;
 /// The error of a change that follows a denied one in its transaction.
-const NOT_RUN: &str = "not run, because an earlier change of this transaction was refused";
+const NOT_RUN: &str = "not run because an earlier write in this transaction was rejected";
 /// Redis' words for a subscriber that speaks RESP2.
 const ONLY_LISTENS: &str = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
 
@@ -214,7 +214,10 @@ impl<'a> Pipeline<'a> {
             // A read may block for ever, so it gives its budget back.
             None if command.keys == Keys::Streams => {
                 if request.bytes > READ_BYTES_MAX {
-                    let text = format!("{} may have {READ_BYTES_MAX} bytes: name fewer keys", command.name);
+                    let text = format!(
+                        "'{}' command exceeds the limit of {READ_BYTES_MAX} bytes: use fewer keys",
+                        command.name
+                    );
                     return self.reject(Failure::err(text)).await;
                 }
                 self.begin(Job::new(command, request.words, hold.without_memory())).await
@@ -397,7 +400,9 @@ async fn answer(client: &Client, result: Result<Reply>) -> Flow {
         Ok(reply) => reply,
         Err(Failure::Refused(text) | Failure::Denied(text)) => Reply::Error(text),
         Err(Failure::NoKey | Failure::NoGroup) => Reply::Error("ERR no such key".to_owned()),
-        Err(Failure::NoMemory) => Reply::Error("TRYAGAIN this node has no memory for the reply".to_owned()),
+        Err(Failure::NoMemory) => {
+            Reply::Error("TRYAGAIN this node does not have enough memory for the reply".to_owned())
+        }
         Err(Failure::NoPlace) => {
             client.put(Reply::Error(format!("ERR {NO_PLACE}"))).await;
             return Err(End::Failed(NO_PLACE.to_owned()));

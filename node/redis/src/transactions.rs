@@ -46,7 +46,9 @@ impl Transaction {
         let bytes_max = shared.config().limits.request_memory_bytes / PART;
         self.bytes += request.bytes + size_of::<Queued>();
         if self.bytes > bytes_max {
-            return Err(Failure::err(format!("a transaction may have {bytes_max} bytes: send fewer commands at once")));
+            return Err(Failure::err(format!(
+                "transaction exceeds the limit of {bytes_max} bytes: send fewer commands per transaction"
+            )));
         }
 
         while self.bytes > FREE_BYTES + self.budget.len() * STEP_BYTES {
@@ -54,7 +56,11 @@ impl Transaction {
                 let leave = shared.transaction_steps.clone().acquire_owned().await.ok()?;
                 Some((leave, shared.budget.frame(STEP_BYTES).await))
             };
-            let full = || Failure::Refused("OOM other clients hold this node's memory for transactions".to_owned());
+            let full = || {
+                Failure::Refused(
+                    "OOM other clients are using all of this node's transaction memory: try again later".to_owned(),
+                )
+            };
             self.budget.push(timeout(MEMORY_WITHIN, step).await.ok().flatten().ok_or_else(full)?);
         }
         // A slice would keep its whole read buffer.

@@ -21,8 +21,8 @@ impl ContentHeader {
     /// [`Error::Malformed`], and [`Error::Unexpected`] for a class other than basic: no other has content.
     pub fn decode(payload: Bytes) -> Result<Self> {
         let mut from = Reader::new(payload);
-        if u16::read(&mut from, "class of the content")? != method::basic::CLASS {
-            return Err(Error::Unexpected("content of a class other than basic"));
+        if u16::read(&mut from, "content class")? != method::basic::CLASS {
+            return Err(Error::Unexpected("content header for a class other than basic"));
         }
         u16::read(&mut from, "weight")?;
         let body_bytes = u64::read(&mut from, "body size")?;

@@ -10,7 +10,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub enum Error {
     /// The connection does not begin with the header of AMQP 0-9-1. Answer with [`super::frame::PROTOCOL_HEADER`] and
     /// close.
-    #[error("not the protocol header of AMQP 0-9-1: {received:02x?}")]
+    #[error("expected the AMQP 0-9-1 protocol header, got {received:02x?}")]
     ProtocolHeader {
         /// The first bytes, padded with zeros. In the log they reveal TLS, HTTP or AMQP 1.0.
         received: [u8; 8],
@@ -23,20 +23,20 @@ pub enum Error {
         max: usize,
     },
     /// The framing is invalid.
-    #[error("frame: {problem} ({byte})")]
+    #[error("invalid frame: {problem} ({byte})")]
     Frame {
         problem: &'static str,
         /// The offending byte.
         byte: u8,
     },
     /// A well-formed frame that is not allowed in this place.
-    #[error("unexpected: {0}")]
+    #[error("unexpected frame: {0}")]
     Unexpected(&'static str),
     /// No method has these numbers.
     #[error("unknown method {class}.{method}")]
     UnknownMethod { class: u16, method: u16 },
     /// The payload does not follow its description: too short, too long, a bad length, an unknown tag, too deep.
-    #[error("{what}: {problem} with {remaining} bytes left")]
+    #[error("cannot decode {what}: {problem} ({remaining} bytes remaining)")]
     Malformed {
         /// The field being read.
         what: &'static str,
@@ -46,7 +46,7 @@ pub enum Error {
     },
     /// A value has no form on the wire: a short string above 255 bytes, a table too deep. A bug of the caller, or input
     /// of another protocol that the caller must check.
-    #[error("cannot be written: {0}")]
+    #[error("encoding failed: {0}")]
     Encode(&'static str),
 }
 

@@ -18,7 +18,11 @@ impl ShortStr {
     /// [`Error::Encode`] above 255 bytes: names of another protocol may be longer.
     pub fn new(bytes: impl Into<Bytes>) -> Result<Self> {
         let bytes = bytes.into();
-        if bytes.len() > u8::MAX.into() { Err(Error::Encode("short string above 255 bytes")) } else { Ok(Self(bytes)) }
+        if bytes.len() > u8::MAX.into() {
+            Err(Error::Encode("short string exceeds 255 bytes"))
+        } else {
+            Ok(Self(bytes))
+        }
     }
 
     /// Truncates a text, such as a reply text, to 255 bytes at a character boundary.
@@ -78,14 +82,15 @@ impl Reader {
     pub fn take(&mut self, what: &'static str, length: usize) -> Result<Bytes> {
         self.bits_taken = NO_OCTET;
         if length > self.rest.len() {
-            return Err(self.malformed(what, "longer than the bytes present"));
+            return Err(self.malformed(what, "length exceeds the available data"));
         }
         Ok(self.rest.split_to(length))
     }
 
     fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N]> {
         self.bits_taken = NO_OCTET;
-        let array = *self.rest.first_chunk().ok_or_else(|| self.malformed(what, "longer than the bytes present"))?;
+        let array =
+            *self.rest.first_chunk().ok_or_else(|| self.malformed(what, "length exceeds the available data"))?;
         self.rest.advance(N);
         Ok(array)
     }
@@ -109,7 +114,7 @@ impl Reader {
 
     /// Nothing may follow the last argument.
     pub fn finish(&self, what: &'static str) -> Result<()> {
-        if self.is_empty() { Ok(()) } else { Err(self.malformed(what, "ended early")) }
+        if self.is_empty() { Ok(()) } else { Err(self.malformed(what, "unexpected trailing data")) }
     }
 
     pub fn malformed(&self, what: &'static str, problem: &'static str) -> Error {

@@ -82,14 +82,14 @@ pub fn next_frame(buf: &mut BytesMut, max_frame_bytes: usize) -> Result<Option<F
         return Err(Error::FrameTooLarge { bytes, max: max_frame_bytes });
     }
     if kind == Kind::Heartbeat && channel != 0 {
-        return Err(Error::Unexpected("a heartbeat on a channel"));
+        return Err(Error::Unexpected("heartbeat on a channel other than 0"));
     }
     if kind == Kind::Heartbeat && size != 0 {
         return Err(Error::Frame { problem: "heartbeat with a payload", byte: s0 });
     }
     let Some(&end) = buf.get(HEAD_BYTES + size) else { return Ok(None) };
     if end != END {
-        return Err(Error::Frame { problem: "wrong end", byte: end });
+        return Err(Error::Frame { problem: "wrong frame-end byte", byte: end });
     }
     buf.advance(HEAD_BYTES);
     let payload = buf.split_to(size).freeze();
@@ -103,7 +103,7 @@ fn kind_of(byte: u8) -> Result<Kind> {
         2 => Ok(Kind::Header),
         3 => Ok(Kind::Body),
         8 => Ok(Kind::Heartbeat),
-        _ => Err(Error::Frame { problem: "unknown kind", byte }),
+        _ => Err(Error::Frame { problem: "unknown frame type", byte }),
     }
 }
 

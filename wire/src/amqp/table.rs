@@ -270,7 +270,7 @@ impl TableBuilder {
     /// [`Error::Encode`] for a name above 255 bytes, or one level too many.
     pub fn build(self) -> Result<Table> {
         if self.has_long_name {
-            return Err(Error::Encode("name above 255 bytes in a table"));
+            return Err(Error::Encode("table field name exceeds 255 bytes"));
         }
         check(&self.out, true, 1).map_err(|_| TOO_DEEP)?;
         Ok(Table(self.out.freeze()))
@@ -288,7 +288,7 @@ impl Argument for Table {
 }
 
 fn entry(reader: &mut Reader) -> Result<(ShortStr, Value)> {
-    Ok((Argument::read(reader, "name in a table")?, Value::read(reader)?))
+    Ok((Argument::read(reader, "table field name")?, Value::read(reader)?))
 }
 
 /// Validates the entries of a table (`named`) or the values of an array, at nesting level `depth`. Allocates nothing.
@@ -327,7 +327,7 @@ fn skip(rest: &mut &[u8], length: usize) -> Result<()> {
 }
 
 fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
-    rest.split_off(..length).ok_or_else(|| malformed("longer than the bytes present", rest))
+    rest.split_off(..length).ok_or_else(|| malformed("length exceeds the available data", rest))
 }
 
 fn malformed(problem: &'static str, rest: &[u8]) -> Error {

@@ -30,28 +30,28 @@ const CRC_START: usize = 21;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The length field does not fit the bytes, or there are not enough for a header.
-    #[error("batch length {declared} does not fit the {available} bytes present")]
+    #[error("record batch length {declared} is invalid for the {available} bytes available")]
     Length { declared: i64, available: usize },
     /// A batch of the formats before Kafka 0.11. Kafka 4 answers INVALID_RECORD.
-    #[error("magic {magic} is not accepted any more")]
+    #[error("message format v{magic} is not supported: use a client for Kafka 0.11 or later")]
     OldMagic { magic: i8 },
     /// The magic is not 0, 1 or 2.
-    #[error("unknown magic {magic}")]
+    #[error("record batch has an unknown magic byte {magic}")]
     UnknownMagic { magic: i8 },
     /// The checksum does not match.
-    #[error("crc is {computed:#010x}, the header says {declared:#010x}")]
+    #[error("record batch is corrupt: the computed CRC is {computed:#010x}, but the header has {declared:#010x}")]
     Crc { declared: u32, computed: u32 },
     /// The record count is not positive or does not match the last offset delta.
-    #[error("{records} records with a last offset delta of {last_offset_delta}")]
+    #[error("record count {records} is invalid for a batch with last offset delta {last_offset_delta}")]
     Count { records: i32, last_offset_delta: i32 },
     /// The compression bits name no known compression type.
-    #[error("unknown compression {bits}")]
+    #[error("unknown compression type {bits}")]
     UnknownCompression { bits: i16 },
     /// A producer id without epoch or sequence.
-    #[error("producer {producer_id} with epoch {epoch} and sequence {sequence}")]
+    #[error("record batch of producer {producer_id} has an invalid epoch ({epoch}) or sequence ({sequence})")]
     Producer { producer_id: i64, epoch: i16, sequence: i32 },
     /// A record inside is not well-formed.
-    #[error("record {index}: {problem}")]
+    #[error("invalid record {index}: {problem}")]
     Record {
         /// The record's position in the batch, from 0.
         index: i32,
@@ -61,7 +61,7 @@ pub enum BatchError {
     #[error(transparent)]
     Compression(#[from] CompressionError),
     /// Larger than the topic allows.
-    #[error("batch of {bytes} bytes exceeds {max}")]
+    #[error("record batch of {bytes} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         bytes: usize,
         /// `max.message.bytes`.

@@ -364,7 +364,7 @@ impl Writer {
     }
 
     fn string(&mut self, string: &Str) -> Result<()> {
-        let length = i16::try_from(string.len()).map_err(|_| Error::Encode("string above 32 KiB".into()))?;
+        let length = i16::try_from(string.len()).map_err(|_| Error::Encode("string exceeds 32 KiB".into()))?;
         if self.flexible {
             self.varint(string.len() + 1);
         } else {
@@ -391,7 +391,7 @@ impl Writer {
 
     fn finish(mut self) -> Result<Vec<Bytes>> {
         let length = self.head.len() - LENGTH_BYTES + self.cut_bytes;
-        let length = i32::try_from(length).map_err(|_| Error::Encode("frame above 2 GiB".into()))?;
+        let length = i32::try_from(length).map_err(|_| Error::Encode("frame exceeds 2 GiB".into()))?;
         self.head[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         let head = self.head.freeze();
         let mut parts = Vec::with_capacity(2 * self.cuts.len() + 1);

@@ -158,7 +158,7 @@ pub fn take_varint(frame: &mut Bytes) -> Result<u32> {
         let byte = frame.get_u8();
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return u32::try_from(value).map_err(|_| malformed("header tag", "varint above 32 bits", frame));
+            return u32::try_from(value).map_err(|_| malformed("header tag", "varint exceeds 32 bits", frame));
         }
     }
     Err(malformed("header tag", "varint longer than 5 bytes", frame))
@@ -224,7 +224,7 @@ pub(crate) fn take_response_head(frame: &mut Bytes, api: &Api, version: i16) -> 
 }
 
 fn put_length(buf: &mut BytesMut, bytes: usize) -> Result<()> {
-    buf.put_i32(i32::try_from(bytes).map_err(|_| Error::Encode("frame above 2 GiB".into()))?);
+    buf.put_i32(i32::try_from(bytes).map_err(|_| Error::Encode("frame exceeds 2 GiB".into()))?);
     Ok(())
 }
 

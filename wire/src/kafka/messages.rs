@@ -92,7 +92,7 @@ pub fn decode_response<T: ResponseBody>(version: i16, mut frame: Bytes) -> Resul
     if frame.is_empty() {
         Ok((correlation_id, message))
     } else {
-        Err(frame::malformed("message", "ended early", &frame))
+        Err(frame::malformed("message", "unexpected trailing data", &frame))
     }
 }
 

@@ -28,7 +28,7 @@ pub fn refuse(mut request: Bytes) -> Result<Option<Bytes>> {
     if version >= 1 {
         response.put_i32(0);
     }
-    let length = i32::try_from(response.len() - 4).map_err(|_| Error::Encode("frame above 2 GiB".into()))?;
+    let length = i32::try_from(response.len() - 4).map_err(|_| Error::Encode("frame exceeds 2 GiB".into()))?;
     response[..4].copy_from_slice(&length.to_be_bytes());
     Ok((acks != 0).then(|| response.freeze()))
 }

@@ -184,7 +184,7 @@ impl Command {
             let mut arguments: String =
                 words.iter().skip(1).take(3).map(|word| ["'", &shown(word), "' "].concat()).collect();
             if ["eval", "evalsha", "script"].iter().any(|lua| first.eq_ignore_ascii_case(lua.as_bytes())) {
-                arguments.push_str("(there is no Lua: release a lock by DELEX key IFEQ token)");
+                arguments.push_str("(Lua scripts are not supported: to release a lock, use DELEX key IFEQ token)");
             }
             return Err(Unknown::Command { name: shown(first), arguments });
         };

@@ -30,13 +30,13 @@ pub enum Error {
     #[error("too big inline request")]
     LongLine,
     /// Any web page can make a browser post lines to a port of the browser's machine.
-    #[error("this port speaks Redis' protocol, not HTTP")]
+    #[error("this port serves the Redis protocol, not HTTP")]
     Http,
-    #[error("a command may have {0} arguments")]
+    #[error("command exceeds the limit of {0} arguments")]
     ManyWords(usize),
-    #[error("an argument may have {0} bytes")]
+    #[error("argument exceeds the limit of {0} bytes")]
     LongWord(usize),
-    #[error("a command may have {0} bytes")]
+    #[error("command exceeds the limit of {0} bytes")]
     LongRequest(usize),
 }
 

@@ -49,7 +49,7 @@ impl Channel {
                 self.put(basic::RecoverOk {});
                 Ok(())
             }
-            other => Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
+            other => Err(failure!(CommandInvalid, "a client must not send {}", other.name())),
         }
     }
 
@@ -85,7 +85,7 @@ impl Channel {
         self.all_arrived().await;
         let priority = match consume.arguments.get("x-priority") {
             Some(value) => {
-                value.as_integer().ok_or_else(|| failure!(PreconditionFailed, "x-priority is no integer"))?
+                value.as_integer().ok_or_else(|| failure!(PreconditionFailed, "x-priority must be an integer"))?
             }
             None => 0,
         };

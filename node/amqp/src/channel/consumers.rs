@@ -189,7 +189,7 @@ impl Channel {
             }
             ConsumerEvent::Cancelled(consumer_tag, why) => {
                 self.cancel(&consumer_tag);
-                tracing::debug!(consumer = ?consumer_tag, why, "a consumer is cancelled");
+                tracing::debug!(consumer = ?consumer_tag, why, "consumer canceled by the server");
                 if self.session.cancels_notified {
                     self.put(basic::Cancel { consumer_tag, no_wait: true });
                 }
@@ -254,7 +254,11 @@ pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Optio
 /// The message as this delivery shows it.
 pub(super) fn readable(message: &Delivered, queue: &Queue, frame_bytes_max: usize) -> Option<Content> {
     let Some(record) = record(&message.record, message.offset) else {
-        tracing::warn!(queue = queue.name, offset = message.offset, "a record that cannot be read is dead");
+        tracing::warn!(
+            queue = queue.name,
+            offset = message.offset,
+            "cannot read a stored message, so it is not delivered"
+        );
         return None;
     };
     let own = match message.failures {

@@ -43,7 +43,7 @@ impl Channel {
                 self.answer(exchange::UnbindOk {}, unbind.no_wait);
                 Ok(())
             }
-            other => Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
+            other => Err(failure!(CommandInvalid, "a client must not send {}", other.name())),
         }
     }
 

@@ -58,7 +58,7 @@ impl Channel {
 
     /// Checks the message. `None` if a transaction keeps it.
     fn admit(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<Option<Publishing>> {
-        let content = content.ok_or_else(|| failure!(UnexpectedFrame, "a message without content"))?;
+        let content = content.ok_or_else(|| failure!(UnexpectedFrame, "basic.publish has no content"))?;
         let basic::Publish { exchange, routing_key, mandatory, immediate, .. } = publish;
         if immediate {
             return Err(failure!(NotImplemented, "immediate=true"));

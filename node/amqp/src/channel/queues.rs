@@ -53,7 +53,7 @@ impl Channel {
                 self.put(queue::UnbindOk {});
                 Ok(())
             }
-            other => Err(failure!(CommandInvalid, "{} is not for a server", other.name())),
+            other => Err(failure!(CommandInvalid, "a client must not send {}", other.name())),
         }
     }
 
@@ -182,7 +182,7 @@ pub(super) fn unanswered(queue: &Queue, error: ConsumeError) -> Failure {
             failure!(NotImplemented, "not supported by stream '{name}' in vhost '{vhost}': {error}")
         }
         ConsumeError::Unavailable(why) => {
-            failure!(NotFound, "queue '{name}' in vhost '{vhost}' does not answer: {why}")
+            failure!(NotFound, "queue '{name}' in vhost '{vhost}' is unavailable: {why}")
         }
     }
 }

@@ -60,7 +60,9 @@ fn start(value: &ArgValue, now_ms: i64) -> Result<ReaderStart> {
 fn filter(arguments: &Table) -> Result<Option<HeaderFilter>> {
     let text = |value: Value| match value {
         Value::Str(text) | Value::Bytes(text) => Ok(text),
-        _ => Err(failure!(PreconditionFailed, "invalid arg 'x-stream-filter': a text or a list of texts is expected")),
+        _ => {
+            Err(failure!(PreconditionFailed, "invalid arg 'x-stream-filter': must be a string or an array of strings"))
+        }
     };
     let values = match arguments.get("x-stream-filter") {
         None => return Ok(None),
@@ -71,7 +73,9 @@ fn filter(arguments: &Table) -> Result<Option<HeaderFilter>> {
     let passes_absent = match arguments.get("x-stream-match-unfiltered") {
         None => false,
         Some(Value::Bool(passes)) => passes,
-        Some(_) => return Err(failure!(PreconditionFailed, "invalid arg 'x-stream-match-unfiltered': not a boolean")),
+        Some(_) => {
+            return Err(failure!(PreconditionFailed, "invalid arg 'x-stream-match-unfiltered': must be a boolean"));
+        }
     };
     Ok(Some(HeaderFilter { name: "x-stream-filter-value", values, passes_absent }))
 }

@@ -35,7 +35,8 @@ impl Transaction {
         if count > MESSAGES_MAX || (count > 1 && self.bytes > bytes_max) {
             return Err(failure!(
                 PreconditionFailed,
-                "a transaction holds at most {MESSAGES_MAX} messages of {bytes_max} bytes together, or one that is larger"
+                "transaction is too large: the limit is {MESSAGES_MAX} messages and {bytes_max} bytes in total \
+                 (a single message may be larger); commit more often"
             ));
         }
         Ok(())
@@ -72,7 +73,10 @@ impl Channel {
             sent.iter().filter_map(|sent| sent.returned.as_ref()).for_each(|content| self.give_back(content));
         }
         if !is_safe {
-            return Err(failure!(PreconditionFailed, "not every message of the transaction was taken"));
+            return Err(failure!(
+                PreconditionFailed,
+                "some messages of the transaction were rejected or not confirmed; others may have been stored"
+            ));
         }
 
         // All settlements leave before the first is awaited, so that they share commits.

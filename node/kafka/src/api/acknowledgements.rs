@@ -63,7 +63,7 @@ impl Acknowledgements {
         self.ranges += types.chunk_by(i8::eq).count();
         let added = match self.ranges {
             ..=RANGES_MAX => append(ranges, offsets, types, self.renews),
-            _ => Err("The request has too many ranges of acknowledgements: send them in several requests."),
+            _ => Err("The request has too many acknowledgement ranges. Send the ranges in several requests."),
         };
         if let Err(words) = added {
             self.named.insert(partition, Err(words));
@@ -112,10 +112,10 @@ fn append(
 ) -> Result<(), &'static str> {
     let (mut first, end) = offsets.into_inner();
     if first > end || first <= ranges.last().map_or(-1, |before| before.last) {
-        return Err("Acknowledged offsets must ascend from 0 on, without overlap.");
+        return Err("Acknowledged offsets must be non-negative and in ascending order, and must not overlap.");
     }
     if types.len() != 1 && types.len() as u64 != end.abs_diff(first) + 1 {
-        return Err("A batch of acknowledgements needs one type, or one for each offset.");
+        return Err("An acknowledgement batch must have either a single type or one type for each offset.");
     }
 
     for run in types.chunk_by(i8::eq) {
@@ -124,7 +124,7 @@ fn append(
             RELEASE => LeaseVerdict::Release { delay_ms: 0 },
             REJECT => LeaseVerdict::Reject,
             RENEW if renews => LeaseVerdict::Renew,
-            _ => return Err("An acknowledgement has an unknown type, or renews without IsRenewAck."),
+            _ => return Err("The acknowledgement type is unknown, or is RENEW in a request without IsRenewAck."),
         };
         let last = if types.len() == 1 { end } else { first + (run.len() as i64 - 1) };
         ranges.push(Acknowledgement { first, last, verdict });

@@ -52,7 +52,7 @@ impl Fields {
                 operation,
                 is_deny: self.permission == DENY,
             }),
-            _ => Err(KafkaError::new(ErrorCode::InvalidRequest, "An ACL has no part that is UNKNOWN, ANY or MATCH.")),
+            _ => Err(KafkaError::new(ErrorCode::InvalidRequest, "ACL fields must not be UNKNOWN, ANY or MATCH.")),
         }
     }
 
@@ -64,7 +64,7 @@ impl Fields {
         if is_known {
             Ok(())
         } else {
-            Err(KafkaError::new(ErrorCode::InvalidRequest, "A part of the filter is UNKNOWN."))
+            Err(KafkaError::new(ErrorCode::InvalidRequest, "ACL filter fields must not be UNKNOWN."))
         }
     }
 
@@ -97,7 +97,7 @@ fn permission(acl: &Acl) -> i8 {
 /// Tools take this code for a cluster without an authorizer, and leave their ACL pages out.
 pub(super) fn check_enabled(call: &Call) -> Result<(), KafkaError> {
     if call.rooms().image().security().users.is_empty() {
-        let words = "The cluster has no user yet: run `flotilla user add NAME --role admin` on a node.";
+        let words = "ACLs require at least one user. Run `flotilla user add NAME --role admin` on a node.";
         return Err(KafkaError::new(ErrorCode::SecurityDisabled, words));
     }
     Ok(())

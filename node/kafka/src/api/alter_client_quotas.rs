@@ -15,7 +15,7 @@ use crate::errors::{KafkaError, Verb, forbidden_code};
 
 pub(crate) async fn answer(call: Call, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let keyed = request.entries.iter().map(|asked| (parts(asked), asked)).collect();
-    let items = refuse_twice(keyed, |_| "the request has this entity twice".to_owned());
+    let items = refuse_twice(keyed, |_| "duplicate quota entity in the request".to_owned());
     let changes = items.into_iter().map(|item| change(item?.1)).collect();
     let results = each_by(changes, |changes| alter(&call, changes, request.validate_only)).await;
 
@@ -61,7 +61,7 @@ fn change(asked: &request::EntryData) -> Result<QuotaChange, KafkaError> {
             _ => return Err(invalid(unknown_type(kind))),
         };
         if part.replace(name.map_or(QuotaName::Default, |name| QuotaName::Named(name.to_owned()))).is_some() {
-            return Err(invalid(format!("the entity has the type {kind} twice")));
+            return Err(invalid(format!("duplicate entity type {kind} in the quota entity")));
         }
     }
 
@@ -71,7 +71,9 @@ fn change(asked: &request::EntryData) -> Result<QuotaChange, KafkaError> {
         match (QuotaKey::named(name).map(QuotaKey::is_limit), op.remove) {
             // As in Kafka, removing an unknown key is no error.
             (None | Some(true), true) => {}
-            (Some(true), false) => return Err(invalid(format!("{name} is not Kafka's: use `flotilla quota set`"))),
+            (Some(true), false) => {
+                return Err(invalid(format!("{name} cannot be set through the Kafka API: use `flotilla quota set`")));
+            }
             _ => values.push((name, (!op.remove).then_some(op.value))),
         }
     }

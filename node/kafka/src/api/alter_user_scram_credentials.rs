@@ -44,5 +44,7 @@ fn upsertion(asked: &ScramCredentialUpsertion) -> Result<SecurityChange, KafkaEr
 
 fn algorithm(mechanism: i8) -> Result<Algorithm, KafkaError> {
     let known = Algorithm::ALL.into_iter().find(|algorithm| scram_mechanism(*algorithm) == mechanism);
-    known.ok_or_else(|| KafkaError::new(ErrorCode::UnsupportedSaslMechanism, format!("Unknown mechanism {mechanism}.")))
+    known.ok_or_else(|| {
+        KafkaError::new(ErrorCode::UnsupportedSaslMechanism, format!("Unknown SCRAM mechanism {mechanism}."))
+    })
 }

@@ -35,7 +35,7 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, KafkaErro
                 Err(KafkaError::new(ErrorCode::InvalidRequest, words))
             }
         },
-        BROKER_LOGGER => refuse("Log levels are changed by IncrementalAlterConfigs."),
+        BROKER_LOGGER => refuse("Use IncrementalAlterConfigs to change log levels."),
         GROUP | CLIENT_METRICS if name.is_empty() => refuse("The name of a group or a subscription must not be empty."),
         GROUP => Ok(ConfigResource::Group(name.to_owned())),
         CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
@@ -55,7 +55,7 @@ pub(super) async fn alter<A, T: Guarded>(
     command: impl FnOnce(Vec<T>) -> Command,
 ) -> Vec<(i8, Str, Option<KafkaError>)> {
     let names: Vec<(i8, Str)> = asked.iter().map(|((kind, name), _)| (*kind, name.clone().into())).collect();
-    let items = refuse_twice(asked, |(kind, name)| format!("Resource '{name}' of type {kind} is there twice."));
+    let items = refuse_twice(asked, |(kind, name)| format!("Duplicate resource '{name}' of type {kind} in request."));
     let items = items.into_iter().map(|item| {
         let ((kind, name), asked) = item?;
         change(resource(kind, &name)?, asked)

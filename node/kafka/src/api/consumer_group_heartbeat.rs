@@ -53,9 +53,11 @@ fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Kaf
     let epoch = request.member_epoch;
     let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
     match () {
-        () if call.rooms().image().feature(GROUP_VERSION) < 1 => {
-            Err(KafkaError::new(ErrorCode::UnsupportedVersion, "group.version of the cluster is 0"))
-        }
+        () if call.rooms().image().feature(GROUP_VERSION) < 1 => Err(KafkaError::new(
+            ErrorCode::UnsupportedVersion,
+            "The consumer group protocol is disabled because group.version is 0. \
+             Use group.protocol=classic, or run `flotilla cluster features set group.version=1`.",
+        )),
         () if request.group_id.is_empty() => refuse("GroupId can't be empty."),
         () if is_empty(&request.instance_id) => refuse("InstanceId can't be empty."),
         () if is_empty(&request.rack_id) => refuse("RackId can't be empty."),

@@ -112,8 +112,8 @@ async fn propose<R>(
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => {
             let why = match call.throttle_time_ms(Rate::Mutate) {
-                0 => "the controller did not answer in time",
-                _ => "the request has timed out while its client is over its controller_mutation_rate",
+                0 => "timed out waiting for a response from the controller",
+                _ => "the request timed out while the client was throttled by its controller_mutation_rate quota",
             };
             return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
         }
@@ -136,7 +136,7 @@ pub(super) async fn await_leaders<T>(
         let Ok(name) = result.as_ref().map(|made| name(place, made)) else { continue };
         while !is_led(call, &name) {
             if Instant::now() >= deadline {
-                let message = format!("Topic '{name}' has partitions without a leader yet.");
+                let message = format!("Topic '{name}' exists, but some of its partitions do not have a leader yet.");
                 *result = Err(KafkaError::new(ErrorCode::RequestTimedOut, message));
                 break;
             }
@@ -158,7 +158,7 @@ pub(super) fn refusal(error: controller::Error) -> KafkaError {
 }
 
 fn mismatch() -> KafkaError {
-    KafkaError::new(ErrorCode::UnknownServerError, "the controller answered another question")
+    KafkaError::new(ErrorCode::UnknownServerError, "the controller's response does not match the request")
 }
 
 /// Refuses every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.

@@ -31,11 +31,11 @@ fn describe(call: &Call, request: &DescribeClientQuotasRequest) -> Result<Vec<En
     for component in &request.components {
         let kind = component.entity_type.as_str();
         if filter.insert(kind, wanted_name(component)?).is_some() {
-            return Err(invalid(format!("the filter has the entity type {kind} twice")));
+            return Err(invalid(format!("duplicate entity type {kind} in the quota filter")));
         }
     }
     if filter.contains_key(IP) && filter.len() > 1 {
-        return Err(invalid("a filter cannot have an ip beside a user or a client-id"));
+        return Err(invalid("a quota filter cannot combine the entity type ip with user or client-id"));
     }
 
     let mut entries = Vec::new();
@@ -72,7 +72,7 @@ fn wanted_name(component: &ComponentData) -> Result<Option<QuotaName>, KafkaErro
         }
         (MATCH_DEFAULT, None) => Ok(Some(QuotaName::Default)),
         (MATCH_ANY, None) => Ok(None),
-        _ => Err(invalid(format!("the filter on {kind} needs the match type 0 with a name, or 1 or 2 without one"))),
+        _ => Err(invalid(format!("the filter on {kind} must have match type 0 with a name, or 1 or 2 without a name"))),
     }
 }
 

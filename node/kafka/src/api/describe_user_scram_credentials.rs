@@ -43,7 +43,9 @@ fn result(security: &Security, name: &str, is_asked_once: bool) -> DescribeUserS
     };
     let infos: Vec<_> = Algorithm::ALL.into_iter().filter(|_| is_asked_once).filter_map(info).collect();
     let refusal = match (is_asked_once, infos.is_empty()) {
-        (false, _) => Some(KafkaError::new(ErrorCode::DuplicateResource, format!("The user '{name}' is there twice."))),
+        (false, _) => {
+            Some(KafkaError::new(ErrorCode::DuplicateResource, format!("Duplicate user '{name}' in request.")))
+        }
         (_, true) => {
             Some(KafkaError::new(ErrorCode::ResourceNotFound, format!("The user '{name}' has no credential.")))
         }

@@ -93,7 +93,7 @@ async fn elect(call: &Call, cluster: &ClusterAdmin, election: i8, partition: Par
         PREFERRED => cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
         UNCLEAN if call.rooms().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
-            let words = "Only a majority of the replicas elects a leader; there is no unclean election.";
+            let words = "Unclean leader election is not supported. Electing a leader requires a quorum of replicas.";
             Err(KafkaError::new(ErrorCode::EligibleLeadersNotAvailable, words))
         }
         other => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Unknown election type {other}."))),

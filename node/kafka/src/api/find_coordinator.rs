@@ -39,7 +39,7 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
     let found = match key_type {
         GROUP => of_group(call, key.as_str()).await,
         TRANSACTION => of_transaction(call, key.as_str()).await,
-        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("there are no coordinators of type {key_type}"))),
+        _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("coordinator type {key_type} is not supported"))),
     };
     match found.and_then(|found| address(call, found)) {
         Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Default::default() },

@@ -71,6 +71,6 @@ fn check_node(call: &Call, node: &str) -> Result<(), KafkaError> {
     }
     Err(KafkaError::new(
         ErrorCode::InvalidRequest,
-        format!("Ask node '{node:.255}' for its log levels: this is node {this}."),
+        format!("A request for the log levels of node '{node:.255}' must be sent to that node, not to node {this}."),
     ))
 }

@@ -80,7 +80,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         }
         if acks == 0 {
             let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
-            return if failed { Err(Error::Refused("a produce with acks=0 failed")) } else { Ok(None) };
+            return if failed { Err(Error::Refused("a Produce request with acks=0 failed")) } else { Ok(None) };
         }
         let mut answered = in_line(&call, answered, headers);
         let response = respond(&call, &mut answered);

@@ -8,7 +8,7 @@ pub(super) const CLIENT_ID: &str = "client-id";
 pub(super) const IP: &str = "ip";
 
 pub(super) fn unknown_type(kind: &str) -> String {
-    format!("'{kind:.100}' is no entity type: use {USER}, {CLIENT_ID} or {IP}")
+    format!("unknown entity type '{kind:.100}': use {USER}, {CLIENT_ID} or {IP}")
 }
 
 pub(super) fn invalid(why: impl Into<String>) -> KafkaError {

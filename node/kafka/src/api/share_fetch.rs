@@ -84,7 +84,10 @@ fn accept(call: &Call, request: &ShareFetchRequest, named: &Acknowledgements) ->
     let key = session_key(call, request.group_id.as_ref(), request.member_id.as_ref())?;
     let epoch = request.share_session_epoch;
     if epoch == EPOCH_NEW && acknowledges(request) {
-        return Err(KafkaError::new(ErrorCode::InvalidRequest, "The fetch that opens a session cannot acknowledge."));
+        return Err(KafkaError::new(
+            ErrorCode::InvalidRequest,
+            "A ShareFetch request that opens a session must not contain acknowledgements.",
+        ));
     }
 
     let mut changes = PartitionChanges { added: named.partitions(), forgotten: Vec::new() };

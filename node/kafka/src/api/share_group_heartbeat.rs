@@ -58,7 +58,7 @@ fn fault(request: &ShareGroupHeartbeatRequest) -> Option<&'static str> {
         _ if request.member_id.is_empty() => Some("The member id is empty."),
         _ if request.rack_id.as_ref().is_some_and(Str::is_empty) => Some("The rack id is empty."),
         JOINS if !subscribes => Some("A member that joins must subscribe to a topic."),
-        epoch if epoch < LEAVES => Some("The member epoch is below -1."),
+        epoch if epoch < LEAVES => Some("The member epoch must be -1 or greater."),
         _ => None,
     }
 }

@@ -62,9 +62,10 @@ pub(super) fn session_key(call: &Call, group: Option<&Str>, member: Option<&Str>
     call.rooms().groups.require_share_groups()?;
     let checked = |id: Option<&Str>, what: &str, bytes_max: usize| match id {
         Some(id) if (1..=bytes_max).contains(&id.len()) => Ok(id.to_string()),
-        _ => {
-            Err(KafkaError::new(ErrorCode::InvalidRequest, format!("The {what} id must have 1 to {bytes_max} bytes.")))
-        }
+        _ => Err(KafkaError::new(
+            ErrorCode::InvalidRequest,
+            format!("The {what} id must be 1 to {bytes_max} bytes long."),
+        )),
     };
     let group = checked(group, "group", GROUP_ID_BYTES_MAX)?;
     call.authorize(Read, GroupName(&group))?;

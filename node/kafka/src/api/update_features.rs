@@ -19,7 +19,7 @@ pub(crate) async fn answer(call: Call, request: UpdateFeaturesRequest) -> Update
     let version = call.version;
     let asked: Vec<(String, FeatureUpdateKey)> =
         request.feature_updates.into_iter().map(|update| (update.feature.as_str().to_owned(), update)).collect();
-    let items = refuse_twice(asked, |name| format!("Feature '{name}' is there twice."));
+    let items = refuse_twice(asked, |name| format!("Duplicate feature '{name}' in request."));
     let items: Vec<_> = items.into_iter().map(|item| item.and_then(|(_, update)| wanted(&update, version))).collect();
     let command = |updates| Command::UpdateFeatures(UpdateFeatures { updates, validate_only });
     let results = match items.iter().find_map(|item| item.as_ref().err().cloned()) {

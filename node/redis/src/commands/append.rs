@@ -216,7 +216,9 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
 }
 
 pub(super) fn deleted_again() -> Failure {
-    Failure::Denied("TRYAGAIN the key is still being deleted, or is deleted each time that it is created".to_owned())
+    Failure::Denied(
+        "TRYAGAIN the key is still being deleted, or was deleted again right after it was created".to_owned(),
+    )
 }
 
 pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {

@@ -51,7 +51,7 @@ pub async fn matching(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         let added: usize = page.keys.iter().map(String::len).sum();
         bytes += added;
         if bytes > GATHERED_BYTES_MAX {
-            return Err(Failure::err(format!("the reply would have more than {GATHERED_BYTES_MAX} bytes: use SCAN")));
+            return Err(Failure::err(format!("the reply would exceed {GATHERED_BYTES_MAX} bytes: use SCAN")));
         }
         client.output.keep(added)?;
         keys.extend(page.keys);
@@ -115,7 +115,7 @@ pub fn may_flush(client: &Client, mut words: Words<'_>) -> Result<()> {
     match client.shared.config.may_flush {
         true => Ok(()),
         false => {
-            Err(Failure::err("flushing is turned off: DEL the keys, or set redis.flush = true on a node for tests"))
+            Err(Failure::err("FLUSHALL and FLUSHDB are disabled: use DEL, or set redis.flush = true on a test node"))
         }
     }
 }
@@ -145,7 +145,7 @@ async fn delete_all(client: &Client, streams: &[Permit<Delete, StreamHandle>]) -
 
 pub fn glob(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<Glob<'_>> {
     if pattern.as_ref().len() > GLOB_BYTES_MAX {
-        return Err(Failure::err(format!("a pattern may have {GLOB_BYTES_MAX} bytes")));
+        return Err(Failure::err(format!("pattern exceeds the limit of {GLOB_BYTES_MAX} bytes")));
     }
     Ok(Glob(pattern.as_ref()))
 }

@@ -33,7 +33,7 @@ pub async fn gather(
 }
 
 pub fn too_large() -> Failure {
-    Failure::err(format!("the reply would have more than {GATHERED_BYTES_MAX} bytes: give a smaller COUNT"))
+    Failure::err(format!("the reply would exceed {GATHERED_BYTES_MAX} bytes: use a smaller COUNT"))
 }
 
 /// Compaction and transactions leave gaps, so the length of a range is not known ahead.
@@ -78,10 +78,10 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
         client.output.release();
         client.output.wait_for_permit().await;
 
-        let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the right to read is revoked"))?;
+        let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the read permission was revoked"))?;
         let page = client.cursors().read(&stream, rest).await.map_err(Failure::cut)?;
         if page.entries.is_empty() {
-            return Err(Failure::cut("entries of the range are deleted"));
+            return Err(Failure::cut("entries in the requested range were deleted"));
         }
         rest = ReadRange { count: rest.count - page.entries.len(), ..rest.within(&page.rest) };
         client.put(Reply::Encoded(Entries::of(&page.entries).bytes)).await;

@@ -115,7 +115,9 @@ fn parse(mut words: Words<'_>, verb: Verb) -> Result<(Options<'_>, Vec<Source<'_
             (b"+", false) => Begin::Newest,
             (b">", false) => return Err(Failure::err("The > ID can be specified only when calling XREADGROUP")),
             (b"$" | b"+", true) => {
-                return Err(Failure::err("XREADGROUP takes > for new entries, or an ID for pending ones"));
+                return Err(Failure::err(
+                    "XREADGROUP does not accept $ or +: use > for new entries, or an ID for pending entries",
+                ));
             }
             _ => Begin::After(words::id(id, 0).ok_or_else(words::invalid_id)?),
         };

@@ -82,7 +82,7 @@ pub fn config_get(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     // A pattern may be read once for each byte of the name, so their number is bounded.
     const PATTERNS_MAX: usize = 64;
     if words.0.len() > PATTERNS_MAX {
-        return Err(Failure::err(format!("CONFIG GET takes {PATTERNS_MAX} patterns")));
+        return Err(Failure::err(format!("CONFIG GET accepts at most {PATTERNS_MAX} patterns")));
     }
     while !words.is_empty() {
         if glob(words.name()?)?.is_match(BLOCK_ENTRIES) {
@@ -96,7 +96,7 @@ pub fn config_get(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 pub fn config_set(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     client.access().authorize(&client.caller(), AlterConfigs, Resource::CLUSTER)?;
     if !words.has(BLOCK_ENTRIES) {
-        return Err(Failure::err(format!("CONFIG SET knows only {BLOCK_ENTRIES}, not '{}'", shown(words.word()?))));
+        return Err(Failure::err(format!("CONFIG SET supports only {BLOCK_ENTRIES}, not '{}'", shown(words.word()?))));
     }
     match words.count()? {
         0 => return Err(Failure::err(format!("{BLOCK_ENTRIES} must be 1 or more"))),

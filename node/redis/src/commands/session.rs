@@ -75,8 +75,10 @@ async fn log_in(client: &Client, user: &[u8], password: &[u8]) -> Result<()> {
 
 pub fn set_name(client: &Client, name: &[u8]) -> Result<()> {
     if name.len() > CLIENT_NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
-        let text =
-            format!("a client's name may have {CLIENT_NAME_BYTES_MAX} characters of ASCII, and no spaces or newlines");
+        let text = format!(
+            "a client name must be at most {CLIENT_NAME_BYTES_MAX} printable ASCII characters, \
+             with no spaces or newlines"
+        );
         return Err(Failure::err(text));
     }
     client.registered.set_name(&String::from_utf8_lossy(name));

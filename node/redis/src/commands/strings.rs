@@ -19,7 +19,7 @@ pub fn is_set(verb: Verb) -> bool {
 /// Takes the next option if it compares the value.
 fn take_comparison<'a>(words: &mut Words<'a>) -> Result<Option<ValueTest<'a>>> {
     if words.has("IFDEQ") || words.has("IFDNE") {
-        return Err(Failure::err("IFDEQ and IFDNE are not supported: compare the value itself, by IFEQ or IFNE"));
+        return Err(Failure::err("IFDEQ and IFDNE are not supported: use IFEQ or IFNE to compare the value"));
     }
     Ok(if words.has("IFEQ") {
         Some(ValueTest::Equal(&words.word()?[..]))

@@ -89,7 +89,7 @@ fn a_size_is_judged_by_the_seven_bytes_in_front() {
 fn lengths_are_checked_against_the_bytes_present() {
     for (name, bytes) in all() {
         if name.ends_with("-length") {
-            assert_eq!(problem(decode(&bytes)), "longer than the bytes present", "{name}");
+            assert_eq!(problem(decode(&bytes)), "length exceeds the available data", "{name}");
         }
     }
 }
@@ -164,9 +164,10 @@ fn a_malformed_frame_is_refused_at_its_first_wrong_byte() {
         let error = frame::next_frame(&mut BytesMut::from(&[first][..]), FRAME_BYTES).unwrap_err();
         assert_eq!(error.reply_code(), ReplyCode::FrameError, "{first}");
     }
-    for (problem, bytes) in
-        [("wrong end", [8, 0, 0, 0, 0, 0, 0, 0xcd]), ("heartbeat with a payload", [8, 0, 0, 0, 0, 0, 1, END])]
-    {
+    for (problem, bytes) in [
+        ("wrong frame-end byte", [8, 0, 0, 0, 0, 0, 0, 0xcd]),
+        ("heartbeat with a payload", [8, 0, 0, 0, 0, 0, 1, END]),
+    ] {
         let error = frame::next_frame(&mut BytesMut::from(&bytes[..]), FRAME_BYTES).unwrap_err();
         assert!(matches!(error, Error::Frame { problem: found, .. } if found == problem), "{error}");
     }

@@ -75,7 +75,7 @@ trait Input {
     fn is_at_end(&mut self) -> Read<bool>;
 }
 
-const CUT_OFF: Fault = Fault::Record("the batch ends before the record does");
+const CUT_OFF: Fault = Fault::Record("the record is truncated");
 
 impl Input for &[u8] {
     #[inline(always)]
@@ -135,18 +135,18 @@ struct Fields<'a, I> {
 /// Reads the record at `index`, whose timestamp counts from `base_ms`.
 fn record(input: &mut impl Input, index: i32, base_ms: i64, sought: &[u8]) -> Read<RecordFacts> {
     let left = Fields { input, left: NUMBER_BYTES_MAX }.varint()?;
-    let left = usize::try_from(left).map_err(|_| Fault::Record("a negative length"))?;
+    let left = usize::try_from(left).map_err(|_| Fault::Record("a length field is negative"))?;
     let mut fields = Fields { input, left };
     fields.skip(1)?;
     let timestamp_ms = base_ms.wrapping_add(fields.varlong()?);
     if fields.varint()? != index {
-        return Err(Fault::Record("its offset delta is not its place in the batch"));
+        return Err(Fault::Record("the offset delta does not match the record's position in the batch"));
     }
     let has_key = fields.skip_nullable()?;
     fields.skip_nullable()?;
     let headers = fields.varint()?;
     if headers < 0 {
-        return Err(Fault::Record("a negative number of headers"));
+        return Err(Fault::Record("the header count is negative"));
     }
     let mut has_header = false;
     for _ in 0..headers {
@@ -155,14 +155,15 @@ fn record(input: &mut impl Input, index: i32, base_ms: i64, sought: &[u8]) -> Re
     }
     match fields.left {
         0 => Ok(RecordFacts { index, timestamp_ms, has_key, has_header }),
-        _ => Err(Fault::Record("it is shorter than its length")),
+        _ => Err(Fault::Record("the record is shorter than its declared length")),
     }
 }
 
 impl<I: Input> Fields<'_, I> {
     #[inline(always)]
     fn take(&mut self, bytes: usize) -> Read<()> {
-        self.left = self.left.checked_sub(bytes).ok_or(Fault::Record("it is longer than its length"))?;
+        self.left =
+            self.left.checked_sub(bytes).ok_or(Fault::Record("the record is longer than its declared length"))?;
         Ok(())
     }
 
@@ -182,8 +183,8 @@ impl<I: Input> Fields<'_, I> {
     #[inline(always)]
     fn skip_name(&mut self, sought: &[u8]) -> Read<bool> {
         let length = match self.varint()? {
-            -1 => return Err(Fault::Record("a header without a name")),
-            length => usize::try_from(length).map_err(|_| Fault::Record("a negative length"))?,
+            -1 => return Err(Fault::Record("a header key is null")),
+            length => usize::try_from(length).map_err(|_| Fault::Record("a length field is negative"))?,
         };
         if length != sought.len() {
             return self.skip(length).map(|()| false);
@@ -203,7 +204,7 @@ impl<I: Input> Fields<'_, I> {
         match self.varint()? {
             -1 => Ok(false),
             length => {
-                self.skip(usize::try_from(length).map_err(|_| Fault::Record("a negative length"))?)?;
+                self.skip(usize::try_from(length).map_err(|_| Fault::Record("a length field is negative"))?)?;
                 Ok(true)
             }
         }
@@ -211,7 +212,7 @@ impl<I: Input> Fields<'_, I> {
 
     #[inline(always)]
     fn varint(&mut self) -> Read<i32> {
-        i32::try_from(self.varlong()?).map_err(|_| Fault::Record("a number is too large"))
+        i32::try_from(self.varlong()?).map_err(|_| Fault::Record("a varint exceeds 32 bits"))
     }
 
     #[inline(always)]
@@ -226,7 +227,7 @@ impl<I: Input> Fields<'_, I> {
             }
             shift += 7;
         }
-        Err(Fault::Record("a number is too long"))
+        Err(Fault::Record("a varint is too long"))
     }
 }
 
@@ -279,19 +280,19 @@ mod tests {
         let record = |delta: u8| [14, 0, 0, 2 * delta, 0, 2, b'x', 0];
         let two = [record(0), record(1)].concat();
         for (count, records, index, problem) in [
-            (1, &[0xff; 40][..], 0, "a number is too long"),
-            (1, &[], 0, "the batch ends before the record does"),
-            (3, &two, 2, "the batch ends before the record does"),
-            (i32::MAX, &two, 2, "the batch ends before the record does"),
+            (1, &[0xff; 40][..], 0, "a varint is too long"),
+            (1, &[], 0, "the record is truncated"),
+            (3, &two, 2, "the record is truncated"),
+            (i32::MAX, &two, 2, "the record is truncated"),
             (1, &two, 1, "bytes after the last record"),
-            (2, &record(0).repeat(2), 1, "its offset delta is not its place in the batch"),
-            (1, &[1, 0, 0, 0, 0, 2, b'x', 0], 0, "a negative length"),
-            (1, &[14, 0, 0, 0, 3, 2, b'x', 0], 0, "a negative length"),
-            (1, &[14, 0, 0, 0, 0, 40, b'x', 0], 0, "it is longer than its length"),
-            (1, &[16, 0, 0, 0, 0, 2, b'x', 0, 0], 0, "it is shorter than its length"),
-            (1, &[14, 0, 0, 0, 0, 2, b'x', 1], 0, "a negative number of headers"),
-            (1, &[18, 0, 0, 0, 0, 2, b'x', 2, 1, 1], 0, "a header without a name"),
-            (1, &[0xfe, 0xff, 0xff, 0xff, 0x1f, 0], 0, "a number is too large"),
+            (2, &record(0).repeat(2), 1, "the offset delta does not match the record's position in the batch"),
+            (1, &[1, 0, 0, 0, 0, 2, b'x', 0], 0, "a length field is negative"),
+            (1, &[14, 0, 0, 0, 3, 2, b'x', 0], 0, "a length field is negative"),
+            (1, &[14, 0, 0, 0, 0, 40, b'x', 0], 0, "the record is longer than its declared length"),
+            (1, &[16, 0, 0, 0, 0, 2, b'x', 0, 0], 0, "the record is shorter than its declared length"),
+            (1, &[14, 0, 0, 0, 0, 2, b'x', 1], 0, "the header count is negative"),
+            (1, &[18, 0, 0, 0, 0, 2, b'x', 2, 1, 1], 0, "a header key is null"),
+            (1, &[0xfe, 0xff, 0xff, 0xff, 0x1f, 0], 0, "a varint exceeds 32 bits"),
         ] {
             for codec in Compression::ALL {
                 let error = claiming(count, records, codec).check_records(&mut MAX.clone(), b"", |_| ()).unwrap_err();

@@ -115,7 +115,7 @@ fn bytes_after_the_end_are_let_be_and_nulls_are_refused() {
     assert_eq!((all.topics, all.allow_auto_topic_creation), (None, false));
     let null_topics =
         AnyRequest::decode(ApiKey::DeleteTopics, 1, Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0]));
-    assert!(matches!(null_topics, Err(Error::Malformed { problem: "null where none may be", .. })), "{null_topics:?}");
+    assert!(matches!(null_topics, Err(Error::Malformed { problem: "must not be null", .. })), "{null_topics:?}");
     let all_topics = AnyRequest::decode(ApiKey::Metadata, 1, Bytes::from_static(&[0xff, 0xff, 0xff, 0xff]));
     let Ok(AnyRequest::Metadata(request)) = all_topics else { panic!("{all_topics:?}") };
     assert_eq!(request.topics, None);
