@@ -85,7 +85,7 @@ pub fn next(view: &LeaderView, goal: &Goal) -> Step {
         return Step::AddLearner(*newcomer);
     }
     if goal.voters.iter().any(|replica| is_missing(&replica)) {
-        return Step::Wait("a node that shall receive is not alive");
+        return Step::Wait("a target node is down");
     }
     if *current == goal.voters { Step::Done } else { vote(view, current, goal) }
 }
@@ -106,7 +106,7 @@ fn vote(view: &LeaderView, current: &BTreeSet<ReplicaId>, goal: &Goal) -> Step {
         return Step::Wait("a new replica is catching up");
     }
     if !view.majority_is_ready(&goal.voters) && !planted::is(Bug::LearnerNotCaughtUp) {
-        return Step::Wait("no majority of the wanted replicas is alive and caught up");
+        return Step::Wait("too few target replicas are running and caught up to form a quorum");
     }
     if goal.voters.contains(&view.me) {
         return Step::Vote(goal.voters.clone());
@@ -233,8 +233,8 @@ mod tests {
         let vote = |ids| Step::Vote(replicas(ids));
         let over = |node| Step::HandOver(NodeId(node));
         let catching_up = Step::Wait("a new replica is catching up");
-        let dead = Step::Wait("a node that shall receive is not alive");
-        let weak = Step::Wait("no majority of the wanted replicas is alive and caught up");
+        let dead = Step::Wait("a target node is down");
+        let weak = Step::Wait("too few target replicas are running and caught up to form a quorum");
         let table = [
             ("1 2 3", "1 2 3", Step::Done),
             // Growing: both new replicas become learners, then voters in one step.

@@ -6,36 +6,36 @@ use model::{GroupId, NodeId, ReplicaId};
 /// Why a group cannot be opened, changed or asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("group {0} is open")]
+    #[error("Raft group {0} is already open")]
     AlreadyOpen(GroupId),
-    #[error("group {0} is not open here")]
+    #[error("Raft group {0} is not open on this node")]
     NotOpen(GroupId),
     /// The stored data is inconsistent. The replica must not vote, serve or purge; it is rebuilt from its peers.
-    #[error("group {group} is quarantined: {reason}")]
+    #[error("Raft group {group} is quarantined: {reason}")]
     Quarantined { group: GroupId, reason: String },
     /// The disk holds a later replica of the group, so the caller's metadata is stale.
-    #[error("group {group} has replica {by} here already")]
+    #[error("Raft group {group} already has the newer replica {by} on this node")]
     Superseded {
         group: GroupId,
         /// The replica whose data is here.
         by: ReplicaId,
     },
     /// Storage failed. The group acknowledges nothing any more.
-    #[error("group {group} stopped: {reason}")]
+    #[error("Raft group {group} stopped: {reason}")]
     Stopped { group: GroupId, reason: String },
     /// Only the leader can do this.
-    #[error("not the leader, which is {leader:?}")]
+    #[error("this node is not the leader (known leader: {leader:?})")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
     },
     /// A membership change that is not allowed now (another one is in progress, no learner, no voter left).
-    #[error("membership change refused: {0}")]
+    #[error("membership change rejected: {0}")]
     Membership(String),
     /// A frame that cannot be decoded, or that names another node as its sender.
     #[error("bad frame from node {from}: {reason}")]
     BadFrame { from: NodeId, reason: String },
-    #[error("{what} took too long for replica {replica}")]
+    #[error("{what} timed out for replica {replica}")]
     Timeout { what: &'static str, replica: ReplicaId },
 }
 
@@ -43,7 +43,7 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This replica does not lead. The payload is in no log.
-    #[error("not the leader, which is {leader:?}")]
+    #[error("this node is not the leader (known leader: {leader:?})")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
@@ -55,12 +55,12 @@ pub enum ProposeError {
         leader: Option<NodeId>,
     },
     /// The group's queue is full. The payload is in no log.
-    #[error("the group's queue is full")]
+    #[error("the Raft group has too many pending writes")]
     Busy,
     /// The cluster's storage level does not allow the payload, which is in no log.
     #[error(transparent)]
     Level(#[from] LevelTooLow),
     /// The group is closed or its storage failed; the outcome is unknown.
-    #[error("the group has stopped: {0}")]
+    #[error("the Raft group has stopped: {0}")]
     Closed(String),
 }

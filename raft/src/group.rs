@@ -247,7 +247,7 @@ impl Group {
         self.inner.host.writer.proposed(bytes);
         async move {
             let mut all: Vec<_> = results.map(proposed).collect().await;
-            all.resize(count, Err(ProposeError::Closed("the group is gone".to_owned())));
+            all.resize(count, Err(ProposeError::Closed("the replica is no longer running".to_owned())));
             all
         }
         .boxed()
@@ -317,7 +317,7 @@ impl Group {
     /// Stops the replica as an internal failure would. It stays stopped until the node reopens the group.
     pub async fn halt(&self) {
         if let Err(error) = self.raft().try_shutdown().await {
-            tracing::warn!(group = %self.id(), %error, "a raft group ended in a panic");
+            tracing::warn!(group = %self.id(), %error, "a Raft group panicked");
         }
     }
 

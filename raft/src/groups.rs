@@ -145,13 +145,13 @@ impl RaftGroups {
             let published = machine.published();
             let last = log.last().map_err(quarantined)?;
             if published.last() > last {
-                let reason = format!("applied {:?} is beyond the last entry {last:?}", published.last());
+                let reason = format!("the applied entry {:?} is beyond the last entry {last:?}", published.last());
                 return Err(Error::Quarantined { group, reason });
             }
             let uncovered =
                 published.with_checkpoints(|_, checkpoints| log.purged() > checkpoints.base()).unwrap_or(false);
             if uncovered {
-                let reason = format!("its log is purged to {:?} without a checkpoint", log.purged());
+                let reason = format!("the log is purged up to {:?} without a checkpoint", log.purged());
                 return Err(Error::Quarantined { group, reason });
             }
             let stopped = |error: &dyn std::fmt::Display| Error::Stopped { group, reason: error.to_string() };
@@ -176,7 +176,7 @@ impl RaftGroups {
                 restart::expect_leader(raft.clone(), sleep_state.clone(), &published.tasks);
             }
             if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
-                tracing::info!(%group, %error, "the group is founded already");
+                tracing::info!(%group, %error, "the Raft group is already initialized");
             }
             let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
             let roles = RoleChanges::new(&raft, members_written);

@@ -83,7 +83,7 @@ pub(crate) fn awaited() -> (Done, impl Future<Output = io::Result<()>> + Send) {
     let wait = async move {
         match receiver.await {
             Ok(result) => result.map_err(|why| closed(&why)),
-            Err(_) => Err(io::Error::other("the committer is gone")),
+            Err(_) => Err(io::Error::other("the storage writer has stopped")),
         }
     };
     (done, wait)
@@ -315,7 +315,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(result.map_err(|why| closed(&why)));
         });
         let taken = self.writer.append(self.group, entries, done);
-        taken.then_some(()).ok_or_else(|| io::Error::other("the store took no entries"))
+        taken.then_some(()).ok_or_else(|| io::Error::other("the storage engine rejected the log entries"))
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {

@@ -195,7 +195,7 @@ where
 fn unexpected(answer: &Answer) -> RpcError {
     match answer {
         Answer::Refused(refusal) => RPCError::Unreachable(Unreachable::new(refusal)),
-        other => RPCError::Network(NetworkError::from_string(format!("an answer to another question: {other:?}"))),
+        other => RPCError::Network(NetworkError::from_string(format!("unexpected response type: {other:?}"))),
     }
 }
 
@@ -240,7 +240,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             // openraft does not purge entries that a stream still has to send. Ending the stream lets the purge run,
             // and the follower gets a checkpoint.
             let is_overdue = matches!(&answer, Ok(Ok(matched)) if self.published.is_overdue(matched.as_ref()));
-            let end = is_overdue.then(|| Err(RPCError::Network(NetworkError::from_string("the log is to be purged"))));
+            let end =
+                is_overdue.then(|| Err(RPCError::Network(NetworkError::from_string("interrupted to purge the log"))));
             futures::stream::iter(std::iter::once(answer).chain(end))
         });
         let answers = answers.boxed();
@@ -308,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         match self.send(Lane::Control, RPCTypes::TransferLeader, option.soft_ttl(), call, Vec::new()).await? {
             Answer::Transferred => Ok(Ok(())),
             Answer::NotTransferred(reason) => {
-                tracing::info!(group = %self.group, to = %self.to, reason, "leadership was not taken over");
+                tracing::info!(group = %self.group, to = %self.to, reason, "the leadership transfer failed");
                 Ok(Err(TransferLeaderError::LogNotFlushed { expected: request.last_log_id().copied(), actual: None }))
             }
             other => Err(unexpected(&other)),

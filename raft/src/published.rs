@@ -307,7 +307,7 @@ impl Published {
                  a newer one; nothing was deleted",
                 env!("CARGO_PKG_VERSION")
             );
-            tracing::error!(%group, index, words, "a replica stops");
+            tracing::error!(%group, index, words, "stopping a replica that cannot apply a log entry");
             self.unknown.get_or_init(|| words.clone());
             io::Error::new(io::ErrorKind::InvalidData, words)
         })

@@ -13,7 +13,7 @@ use crate::wire::LogDigest;
 pub(crate) fn describe_mismatch(here: LogDigest, leader: LogDigest) -> String {
     let LogDigest { index, digest } = here;
     format!(
-        "its log differs from its leader's at entry {index} or before (digest {digest:016x}, not {:016x})",
+        "the replica's log differs from the leader's at entry {index} or before (digest {digest:016x}, not {:016x})",
         leader.digest
     )
 }

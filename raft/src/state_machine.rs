@@ -271,7 +271,7 @@ fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
     }
     let machine = PartitionMachine::restore(writes.into_iter());
     if let Some(broken) = machine.breach() {
-        return Err(invalid("rows", format_args!("{} does not hold", broken.name())));
+        return Err(invalid("rows", format_args!("invariant {} is violated", broken.name())));
     }
     let row = reader.row(group, RowKind::Applied).map_err(|error| failed(&error))?;
     let row: Option<AppliedRow> = row
@@ -281,7 +281,7 @@ fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
     let said = last.map_or(0, |last| last.index);
     let is = machine.applied().0;
     if said != is && !planted::is(Bug::TablesAheadOfApplied) {
-        return Err(invalid("applied row", format_args!("it says {said}, the machine's rows say {is}")));
+        return Err(invalid("applied row", format_args!("index {said} differs from the state machine's index {is}")));
     }
     Ok(State {
         last: last.map(LogId::from),
@@ -363,7 +363,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     snapshot.as_ref().map(|one| one.snapshot.len()).filter(|len| *len > SNAPSHOT_BYTES_MAX)
                 {
                     let group = self.group;
-                    tracing::error!(%group, bytes, "the snapshot is longer than a frame between nodes: replicas that need it do not get it");
+                    tracing::error!(
+                        %group,
+                        bytes,
+                        "the snapshot is too large to send to other nodes: replicas that need it cannot catch up"
+                    );
                 }
                 Ok(snapshot)
             }
@@ -396,17 +400,17 @@ impl StateMachine {
     }
 
     async fn install_partition(&self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {
-        let last = meta.last_log_id.ok_or_else(|| invalid("snapshot", "it is of an empty log"))?;
+        let last = meta.last_log_id.ok_or_else(|| invalid("snapshot", "the last log id is missing"))?;
         let (covered, snapshot) = checkpoint::decode_snapshot(snapshot)?;
         let checkpoint: Checkpoint =
             codec::decode(&snapshot, STATE_BYTES_MAX).map_err(|error| invalid("snapshot", error))?;
         let state = checkpoint.state().copied().unwrap_or_default();
         let leader_ts = checkpoint.leader_ts;
         if (state.applied_index, state.applied_term) != (last.index, last.leader_id.term) {
-            return Err(invalid("snapshot", format_args!("it is of {}, not of {last}", state.applied_index)));
+            return Err(invalid("snapshot", format_args!("ends at index {}, expected {last}", state.applied_index)));
         }
         let machine = PartitionMachine::from_checkpoint(checkpoint, covered);
-        let machine = machine.map_err(|id| invalid("snapshot", format_args!("{} does not hold", id.name())))?;
+        let machine = machine.map_err(|id| invalid("snapshot", format_args!("invariant {} is violated", id.name())))?;
         let members = meta.last_membership.clone();
         let mark = Mark::of(&state, leader_ts);
         // Rows of earlier entries may still be queued. `replacing` has to see them, or they would survive the snapshot.

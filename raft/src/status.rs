@@ -232,7 +232,7 @@ pub(crate) async fn watch(
     let why = match (published.quarantine_reason(), end) {
         (Some(verdict), _) => format!("quarantined: {verdict}"),
         (None, Err(fatal)) => fatal.to_string(),
-        (None, Ok(())) if has_panicked => "one of its tasks panicked".to_owned(),
+        (None, Ok(())) if has_panicked => "one of the replica's tasks panicked".to_owned(),
         (None, Ok(())) => "closed".to_owned(),
     };
     sender.send_modify(|status| {
@@ -265,7 +265,7 @@ async fn follow(
             now.breaks = status.breaks + u64::from(status.leads() && !now.leads());
             let changed = *status != now;
             if now.is_leader && !status.is_leader && !group.is_partition() {
-                tracing::info!(%group, term = now.term, "leads the controller");
+                tracing::info!(%group, term = now.term, "this node is now the controller leader");
             }
             *status = now;
             changed

@@ -153,7 +153,7 @@ mod tests {
         let mut status = group.status();
         timeout(Duration::from_secs(60), status.wait_for(|status| status.stopped.is_some())).await.unwrap().unwrap();
 
-        assert_eq!(group.status_now().stopped.unwrap(), "one of its tasks panicked");
+        assert_eq!(group.status_now().stopped.unwrap(), "one of the replica's tasks panicked");
         assert!(group.mark().stopped);
         groups.close(group.id()).await.unwrap();
     }

@@ -96,15 +96,15 @@ pub(crate) enum Answer {
 /// Why a replica did not process a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("the group is not open there")]
+    #[error("the Raft group is not open on the remote node")]
     NotOpen,
-    #[error("the replica there is {0}")]
+    #[error("the remote node has a different replica: {0}")]
     OtherReplica(ReplicaId),
     #[error("the replica has stopped")]
     Stopped,
     #[error("the frame is malformed: {0}")]
     Malformed(String),
-    #[error("the leader lives, though it sleeps or is slow")]
+    #[error("the current leader is still running, but is idle or slow")]
     Asleep,
 }
 
@@ -195,7 +195,7 @@ impl Append {
         let mut next = self.previous.map_or(0, |previous| previous.index.wrapping_add(1));
         for EntryHead { at, bytes } in self.entries {
             if at.index != next {
-                return Err(invalid("append", format_args!("index {} where {next} belongs", at.index)));
+                return Err(invalid("append", format_args!("found index {}, expected {next}", at.index)));
             }
             next = next.wrapping_add(1);
             if bytes > body.len() as u64 {

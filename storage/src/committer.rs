@@ -289,7 +289,7 @@ impl Committer {
 
         let result = if planted::is(Bug::FailedSyncAcknowledged) { Ok(()) } else { result };
         let result = result.map_err(|error| {
-            tracing::error!(%error, bytes = batch.bytes, "the store failed and takes no more writes");
+            tracing::error!(%error, bytes = batch.bytes, "the storage engine failed and no longer accepts writes");
             self.queue.close(Closed::new(error.to_string()))
         });
         // Another writer's sync may have failed meanwhile, and taken this batch's pages along.
@@ -317,7 +317,7 @@ impl Committer {
 impl Drop for Committer {
     /// Fails the queued changes, so that no caller waits for a driver that has ended.
     fn drop(&mut self) {
-        self.queue.close(Closed::new("the committer has ended"));
+        self.queue.close(Closed::new("the storage writer has stopped"));
     }
 }
 

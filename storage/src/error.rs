@@ -14,14 +14,18 @@ pub enum Error {
     #[error("no space left on the device: {0}")]
     Full(String),
     /// Another process (or another node of this process) has the folder open.
-    #[error("the data folder is in use by another process: {0}")]
+    #[error("the data directory is in use by another process: {0}")]
     Locked(String),
     /// The folder belongs to another node or cluster.
-    #[error("the data folder belongs to {found}, this is {expected}: check the configured folder; nothing was changed")]
+    #[error(
+        "the data directory belongs to {found}, but this is {expected}: check the configured directory; \
+         nothing was changed"
+    )]
     Foreign { found: String, expected: String },
     /// The folder was written by a newer program.
     #[error(
-        "the data folder has format {found}, this program knows formats up to {known}: start the newer program; nothing was changed"
+        "the data directory has format {found}, but this Flotilla version supports only formats up to {known}: \
+         start a newer version; nothing was changed"
     )]
     NewerFormat {
         /// The format of the folder.
@@ -36,7 +40,7 @@ pub enum Error {
     #[error("corrupt store: {0}")]
     Corrupt(String),
     /// Two entries of one log share an index, or one is missing: same reaction as `Corrupt`.
-    #[error("log of group {group} is not one line at index {index}: {what}")]
+    #[error("the log of Raft group {group} is inconsistent at index {index}: {what}")]
     Broken { group: GroupId, index: u64, what: String },
     /// Bytes that do not decode as the expected type or exceed the given limit.
     #[error("cannot decode: {0}")]
@@ -47,7 +51,7 @@ pub enum Error {
 
 /// The committer takes no more writes, or refused this one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the store takes no more writes: {why}")]
+#[error("the storage engine no longer accepts writes: {why}")]
 pub struct Closed {
     /// The first error, or the reason for the refusal.
     pub why: Arc<str>,

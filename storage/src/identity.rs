@@ -57,7 +57,7 @@ pub fn read(engine: &dyn Engine) -> Result<Option<Identity>, Error> {
     let Some(row) = engine.get(Table::Meta, &key())? else { return Ok(None) };
     let (format, identity) = match row.split_at_checked(4) {
         Some((format, identity)) => (u32::from_be_bytes([format[0], format[1], format[2], format[3]]), identity),
-        None => return Err(Error::Corrupt(format!("identity row of {} bytes", row.len()))),
+        None => return Err(Error::Corrupt(format!("invalid identity row of {} bytes", row.len()))),
     };
     if format > FORMAT {
         return Err(Error::NewerFormat { found: format, known: FORMAT });
@@ -105,7 +105,9 @@ pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Ident
 /// # Errors
 /// `Corrupt` if the folder is unclaimed, or the engine's error.
 pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
-    let Some(identity) = read(engine)? else { return Err(Error::Corrupt("no node has claimed the folder".to_owned())) };
+    let Some(identity) = read(engine)? else {
+        return Err(Error::Corrupt("the data directory has no node identity".to_owned()));
+    };
     if identity.format >= format {
         return Ok(());
     }
@@ -154,7 +156,7 @@ pub fn take_clean_shutdown(engine: &dyn Engine) -> Result<Option<Terms>, Error> 
 fn describe(node: NodeId, cluster: Option<&str>) -> String {
     match cluster {
         Some(cluster) => format!("node {node} of cluster {cluster}"),
-        None => format!("node {node} of no cluster yet"),
+        None => format!("node {node} (not yet in a cluster)"),
     }
 }
 
@@ -233,7 +235,7 @@ mod tests {
         let other_node = claim(engine.as_ref(), &owner(2, Some("blue")), StoreId(8)).unwrap_err();
         assert!(matches!(other_node, Error::Foreign { .. }));
         let other_cluster = claim(engine.as_ref(), &owner(1, Some("red")), StoreId(8)).unwrap_err();
-        let words = "belongs to node 1 of cluster blue, this is node 1 of cluster red";
+        let words = "belongs to node 1 of cluster blue, but this is node 1 of cluster red";
         assert!(other_cluster.to_string().contains(words), "{other_cluster}");
     }
 

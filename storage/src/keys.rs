@@ -127,7 +127,7 @@ pub fn log_end(group: GroupId) -> Bytes {
 /// `Corrupt` when it is not 20 bytes long.
 pub fn parse_log(key: &[u8]) -> Result<(GroupId, u64, u64), Error> {
     let key: &[u8; LOG_KEY_BYTES] =
-        key.try_into().map_err(|_| Error::Corrupt(format!("log key of {} bytes", key.len())))?;
+        key.try_into().map_err(|_| Error::Corrupt(format!("invalid log key of {} bytes", key.len())))?;
     let number = |range: std::ops::Range<usize>| key[range].iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
     Ok((GroupId(number(0..4) as u32), number(4..12), number(12..20)))
 }
@@ -179,7 +179,7 @@ pub fn derived_end(group: GroupId) -> Bytes {
 pub fn parse_meta(key: &Bytes) -> Result<(GroupId, Bytes), Error> {
     match key.get(1..META_PREFIX_BYTES).and_then(|group| group.try_into().ok()) {
         Some(group) => Ok((GroupId(u32::from_be_bytes(group)), key.slice(META_PREFIX_BYTES..))),
-        None => Err(Error::Corrupt(format!("meta key of {} bytes", key.len()))),
+        None => Err(Error::Corrupt(format!("invalid meta key of {} bytes", key.len()))),
     }
 }
 

@@ -109,7 +109,7 @@ impl Reader {
                 return self.join(group, found.cold, cold, found.entries, max_bytes);
             }
         }
-        Err(Error::Broken { group, index: wanted.start, what: format!("cut {ATTEMPTS} times during one read") })
+        Err(Error::Broken { group, index: wanted.start, what: format!("truncated {ATTEMPTS} times during one read") })
     }
 
     /// Pauses if `bytes` complete the next `ASIDE_BYTES`. The pause ends early once this node's leaders have taken half
@@ -175,7 +175,7 @@ impl Reader {
                 };
             }
         }
-        Err(Error::Broken { group, index: 0, what: format!("cut {ATTEMPTS} times during one read") })
+        Err(Error::Broken { group, index: 0, what: format!("truncated {ATTEMPTS} times during one read") })
     }
 
     /// Index of the first entry, `None` for an empty log.
@@ -273,7 +273,7 @@ impl Reader {
         let engine = self.engine.clone();
         // The receiver is gone only if the read was cancelled.
         self.engine.run(Box::new(move || drop(send.send(job(engine.as_ref()))))).await;
-        receive.await.map_err(|_| Error::Closed(crate::Closed::new("a read panicked, or the engine shuts down")))
+        receive.await.map_err(|_| Error::Closed(crate::Closed::new("a read panicked, or the engine is shutting down")))
     }
 }
 

@@ -422,7 +422,7 @@ fn fits(bounds: Option<Bounds>, entries: &[LogEntry]) -> Result<(), String> {
     for entry in entries {
         match expected {
             Some(index) if index == entry.index => expected = index.checked_add(1),
-            Some(index) => return Err(format!("append of index {} where {index} follows", entry.index)),
+            Some(index) => return Err(format!("cannot append index {}: expected index {index}", entry.index)),
             None => return Err("append after the last possible index".into()),
         }
     }
@@ -434,6 +434,6 @@ fn parse_mark(key: &Bytes, value: &[u8]) -> Result<Point, Error> {
     let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
     match (number(&suffix), number(value)) {
         (Some(index), Some(total)) => Ok(Point { index, total }),
-        _ => Err(Error::Corrupt("size mark".into())),
+        _ => Err(Error::Corrupt("invalid log size marker".into())),
     }
 }

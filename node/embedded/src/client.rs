@@ -74,6 +74,6 @@ pub fn depth_request(name: &str) -> Method {
 pub fn depth_in(response: Method) -> Result<u64> {
     match response {
         Method::Queue(queue::Method::DeclareOk(ok)) => Ok(ok.message_count.into()),
-        other => Err(Error::lost(format!("the node answered with {}", other.name()))),
+        other => Err(Error::lost(format!("unexpected response from the node: {}", other.name()))),
     }
 }

@@ -108,9 +108,9 @@ impl Declaration {
         let name = &self.name;
         let stem = name.strip_suffix(DEAD).unwrap_or(name);
         let why = if stem.is_empty() || stem.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-            format!("the name of a queue has 1 to {NAME_BYTES_MAX} bytes and no control characters, unlike {name:?}")
+            format!("queue name {name:?} must have 1 to {NAME_BYTES_MAX} bytes and no control characters")
         } else if name.ends_with(DEAD) && self.options != Options::default() {
-            format!("{name} is a dead-letter queue, which takes no options")
+            format!("{name} is a dead-letter queue and must be declared without options")
         } else if self.options.capacity == Some(0) {
             format!("the capacity of {name} must be 1 or more")
         } else {
@@ -124,7 +124,10 @@ impl Declaration {
         match self.client.dialer.ask(&self.name, self.request(dead, Some("routing-key")), deadline).await {
             Err(Error::Conflict(_)) => Ok(()),
             Err(error) => Err(error),
-            Ok(_) => Err(Error::Invalid(format!("{} cannot be ordered: upgrade the cluster first", self.name))),
+            Ok(_) => Err(Error::Invalid(format!(
+                "cannot declare {} as an ordered queue: upgrade the cluster first",
+                self.name
+            ))),
         }
     }
 

@@ -46,7 +46,9 @@ impl Dialer {
             }
             let opening = async { Link::open(transport().await?, &self.login, queue).await };
             let opened = match self.login.heartbeat_seconds > 0 {
-                true => timeout(CONNECT_TIME, opening).await.unwrap_or(Err(Error::lost("a node does not answer"))),
+                true => {
+                    timeout(CONNECT_TIME, opening).await.unwrap_or(Err(Error::lost("timed out connecting to a node")))
+                }
                 false => opening.await,
             };
             match opened {
@@ -83,7 +85,7 @@ impl Dialer {
     /// Repeats a request until a node answers it. The deadline also ends a try that is under way.
     pub async fn ask(&self, queue: &str, request: impl Into<Method>, deadline: &mut Deadline) -> Result<Method> {
         let request = request.into();
-        let mut failure = Error::lost("no node has answered in time");
+        let mut failure = Error::lost("no node responded before the timeout");
         let tries = async {
             let mut pause = Pause::default();
             loop {

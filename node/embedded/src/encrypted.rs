@@ -12,7 +12,7 @@ use crate::link::Io;
 /// TLS to `address`, whose certificate the CA in the file `ca` must have signed.
 pub fn transport(address: String, ca: &Path) -> Result<Transport> {
     let invalid = |error: tls::Error| match error {
-        tls::Error::NotBuilt => Error::Invalid("amqps:// needs the feature `tls`".to_owned()),
+        tls::Error::NotBuilt => Error::Invalid("amqps:// requires the Cargo feature `tls`".to_owned()),
         error => Error::Invalid(format!("cacertfile: {error}")),
     };
     let ca = tls::Pem::read(ca).map_err(invalid)?;

@@ -37,7 +37,7 @@ pub enum Error {
     #[error("{0}")]
     Failed(String),
     /// `close` was called. A message that was on its way may or may not be stored.
-    #[error("this Flotilla is closed")]
+    #[error("this Flotilla instance is closed")]
     Closed,
 }
 

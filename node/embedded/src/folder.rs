@@ -41,7 +41,7 @@ pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
 
 fn settings(folder: &Path, text: &str) -> Result<Settings> {
     if folder.as_os_str().is_empty() {
-        return Err(Error::Invalid("the name of the folder is empty".to_owned()));
+        return Err(Error::Invalid("the path of the data directory must not be empty".to_owned()));
     }
     let file = (!text.trim().is_empty()).then(|| ("settings".to_owned(), text.to_owned()));
     let loaded = load(&Sources { file, ..Sources::default() }).map_err(|error| Error::Invalid(error.to_string()))?;
@@ -98,10 +98,10 @@ fn check_listeners(loaded: &Loaded) -> Result<()> {
     for (key, bind, is_built) in usual.into_iter().chain(extra) {
         let Some(bind) = bind.filter(|_| is_set(loaded, key)) else { continue };
         if !is_built {
-            return Err(Error::Invalid(format!("{key} needs the feature `disk`, since `lean` speaks AMQP alone")));
+            return Err(Error::Invalid(format!("{key} requires the Cargo feature `disk`: `lean` supports only AMQP")));
         }
         if bind.port() == 0 {
-            return Err(Error::Invalid(format!("{key}: name a port other than 0, or leave the setting out")));
+            return Err(Error::Invalid(format!("{key}: specify a port other than 0, or omit the setting")));
         }
     }
     Ok(())
@@ -113,9 +113,11 @@ fn check_membership(loaded: &Loaded) -> Result<()> {
     let has_listeners = ["listeners.peer", "listeners.kafka", "listeners.admin"].iter().all(|key| is_set(loaded, key));
 
     let why = if (has_seeds || is_set(loaded, "listeners.peer")) && !has_listeners {
-        "a member of a cluster needs listeners.peer, listeners.kafka and listeners.admin, since clients are sent to it"
+        "a cluster member needs listeners.peer, listeners.kafka and listeners.admin, because other nodes and clients \
+         connect to every member"
     } else if has_seeds && config.cluster_id.is_none() {
-        "seeds needs cluster_id, since a folder that has founded a cluster of its own would go on alone"
+        "seeds requires cluster_id: otherwise a node that has already bootstrapped its own cluster would continue to \
+         run separately"
     } else {
         return Ok(());
     };
@@ -125,7 +127,8 @@ fn check_membership(loaded: &Loaded) -> Result<()> {
 fn refuse_member_without_listeners(rooms: &Rooms) -> Result<()> {
     let has_others = || rooms.image().nodes.len() > 1 || rooms.cluster.missing_majority().is_some();
     if rooms.config().listeners.peer.bind == NOWHERE && has_others() {
-        let why = "the folder belongs to a cluster of several nodes: use `connect`, or give `open_with` its listeners";
+        let why = "the data directory belongs to a cluster of several nodes: use `connect`, or pass the node's \
+                   listener settings to `open_with`";
         return Err(Error::Folder(why.to_owned()));
     }
     Ok(())
@@ -133,6 +136,6 @@ fn refuse_member_without_listeners(rooms: &Rooms) -> Result<()> {
 
 fn wait_closed(folder: &Path) {
     if !Rocks::wait_closed(folder) {
-        tracing::warn!(?folder, "the store is still open after its node has ended");
+        tracing::warn!(?folder, "the data directory is still in use after the embedded node stopped");
     }
 }

@@ -136,7 +136,7 @@ fn transport(address: String, ca: Option<&std::path::Path>) -> Result<Transport>
         #[cfg(feature = "temporary")]
         Some(ca) => crate::encrypted::transport(address, ca),
         #[cfg(not(feature = "temporary"))]
-        Some(_) => Err(Error::Invalid("amqps:// needs the feature `tls`".to_owned())),
+        Some(_) => Err(Error::Invalid("amqps:// requires the Cargo feature `tls`".to_owned())),
     }
 }
 

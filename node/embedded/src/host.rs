@@ -180,5 +180,5 @@ fn failure(error: node_core::Error) -> Error {
 }
 
 fn no_threads(error: std::io::Error) -> Error {
-    Error::Failed(format!("the threads of the node cannot start: {error}"))
+    Error::Failed(format!("cannot start the threads of the embedded node: {error}"))
 }

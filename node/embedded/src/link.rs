@@ -140,7 +140,7 @@ impl Link {
             {}
         };
         if timeout(CLOSE_TIME, answered).await.is_err() {
-            tracing::debug!("a node does not answer the close of a connection");
+            tracing::debug!("the node did not respond to the request to close the connection");
         }
     }
 
@@ -163,7 +163,7 @@ impl Link {
                 Poll::Ready(Ok(()))
             }
             Poll::Pending if self.silent_beats > SILENT_BEATS_MAX => {
-                Poll::Ready(Err(io::Error::other("the node sends no heartbeats")))
+                Poll::Ready(Err(io::Error::other("missed heartbeats from the node")))
             }
             Poll::Pending => match written {
                 Poll::Ready(Err(error)) => Poll::Ready(Err(error)),

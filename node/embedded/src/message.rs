@@ -110,7 +110,9 @@ impl Message {
     pub(crate) fn encode(&self, queue: &ShortStr, deduplicates: bool, now: SystemTime) -> Result<Bytes> {
         let body_bytes = self.payload.len();
         if body_bytes > BODY_BYTES_MAX {
-            return Err(Error::Invalid(format!("a payload has at most {BODY_BYTES_MAX} bytes, not {body_bytes}")));
+            return Err(Error::Invalid(format!(
+                "the payload must be at most {BODY_BYTES_MAX} bytes, but has {body_bytes}"
+            )));
         }
         let properties = self.properties(deduplicates, now)?.to_raw();
         let header = ContentHeader { body_bytes: body_bytes as u64, properties };
@@ -138,7 +140,7 @@ impl Message {
             headers = headers.put(DEDUP_KEY, &Value::Bytes(random_key().into()));
         }
 
-        let too_long = |what: &str| Error::Invalid(format!("{what} has at most 255 bytes"));
+        let too_long = |what: &str| Error::Invalid(format!("{what} must be at most 255 bytes"));
         Ok(Properties {
             headers: Some(headers.build().map_err(|_| too_long("the name of a header"))?),
             message_id: self.id.clone().map(ShortStr::new).transpose().map_err(|_| too_long("the id of a message"))?,

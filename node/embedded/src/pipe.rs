@@ -65,7 +65,7 @@ impl Net for HostNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         match self.is_member {
             true => TcpNet.connect(address),
-            false => Box::pin(async { Err(io::Error::other("this node has no listeners.peer")) }),
+            false => Box::pin(async { Err(io::Error::other("listeners.peer is not set on this node")) }),
         }
     }
 }

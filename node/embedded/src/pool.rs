@@ -124,7 +124,7 @@ impl Pool {
                 self.let_finish().await;
                 return Err(error);
             }
-            tracing::warn!(queue = &*self.queue.name, %error, "the workers are interrupted");
+            tracing::warn!(queue = &*self.queue.name, %error, "a temporary error interrupted the workers");
             if stop.is_terminated() {
                 break;
             }
@@ -233,7 +233,7 @@ impl Pool {
                 }
             }
             // The next subscription finds out whether the queue is gone.
-            Method::Basic(basic::Method::Cancel(_)) => return Err(Error::lost("the node cancelled the consumer")),
+            Method::Basic(basic::Method::Cancel(_)) => return Err(Error::lost("the node canceled the consumer")),
             _ => {}
         }
         Ok(())
@@ -318,9 +318,9 @@ impl Pool {
 async fn judge(handler: impl Future<Output = Outcome>, limit: Option<Duration>) -> Verdict {
     let timed = async {
         let Some(limit) = limit else { return handler.await };
-        timeout(limit, handler).await.unwrap_or_else(|_| Err(format!("it took longer than {limit:?}").into()))
+        timeout(limit, handler).await.unwrap_or_else(|_| Err(format!("the handler timed out after {limit:?}").into()))
     };
-    match AssertUnwindSafe(timed).catch_unwind().await.unwrap_or_else(|_| Err("it panicked".into())) {
+    match AssertUnwindSafe(timed).catch_unwind().await.unwrap_or_else(|_| Err("the handler panicked".into())) {
         Ok(()) => Verdict::Done,
         Err(error) => {
             tracing::warn!(%error, "a handler failed");

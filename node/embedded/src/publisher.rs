@@ -55,7 +55,7 @@ impl Publisher {
             let outcomes = match deadline {
                 Some(deadline) => timeout_at(deadline.max(Instant::now() + ANSWER_TIME), self.try_once(&tried))
                     .await
-                    .map_err(|_| Error::lost("no node has answered in time"))?,
+                    .map_err(|_| Error::lost("no node responded before the timeout"))?,
                 None => self.try_once(&tried).await,
             };
 
@@ -169,7 +169,7 @@ impl Task<'_> {
             }
             Method::Basic(basic::Method::Nack(nack)) => {
                 confirms.is_failing = true;
-                let why = "the queue has no leader or its disk is full; the log of the node says which";
+                let why = "the queue has no leader or the disk is full; check the node's log for the cause";
                 (nack.delivery_tag, nack.multiple, Err(Error::lost(why)))
             }
             Method::Basic(basic::Method::Return(_)) => return confirms.unroutable = confirms.sent,

@@ -26,7 +26,7 @@ const CLUSTER_SETTINGS: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms",
 /// flotilla.queue("jobs").await?.publish("resize 7").await?;
 /// # Ok(()) }
 /// ```
-#[must_use = "the broker ends when it is dropped"]
+#[must_use = "the broker stops when it is dropped"]
 pub struct Temporary {
     kafka: String,
     amqp: String,

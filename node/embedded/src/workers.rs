@@ -118,7 +118,7 @@ impl Workers {
     {
         let options = Options { batch_max: max, linger, ..self.options };
         if options.workers == 0 || options.attempts == 0 || !(1..=usize::from(u16::MAX)).contains(&max) {
-            let why = "a pool needs at least one worker and one attempt, and a batch has 1 to 65,535 messages";
+            let why = "a pool needs at least one worker and one attempt, and the batch size must be 1 to 65,535";
             return Err(Error::Invalid(why.to_owned()));
         }
         pool::run(self.queue, options, self.until, Arc::new(move |batch| handler(batch).boxed())).await

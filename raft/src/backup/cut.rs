@@ -243,7 +243,7 @@ impl Cut {
             for LogEntry { index, term, payload } in self.entries(from, last, REPLAY_BYTES).await? {
                 let leader_ts = payload.header().map_or(0, |header| header.leader_ts);
                 let reply = machine.apply(log_id(term, index), leader_ts, &payload, &mut Out::default());
-                reply.map_err(|_| invalid("entry", format_args!("a newer Flotilla wrote number {index}")))?;
+                reply.map_err(|_| invalid("entry", format_args!("a newer Flotilla version wrote index {index}")))?;
                 from += 1;
             }
         }

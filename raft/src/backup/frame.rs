@@ -96,7 +96,7 @@ impl Frame {
     /// The frame is an entry, or holds no shard that this build reads.
     pub fn shard(&self) -> io::Result<CoordinatorMachine> {
         if !self.is_snapshot {
-            return Err(invalid("copy", "a shard has an entry besides its snapshot"));
+            return Err(invalid("backup", "unexpected log entry in the snapshot of a coordinator shard"));
         }
         shard_codec::decode(&self.data, usize::MAX).map_err(|error| invalid("snapshot", error))
     }

@@ -39,7 +39,7 @@ impl AppliedCopy {
         let payload = payload_of(&frame)?;
         let header = payload.header().map_err(|error| invalid("entry", error))?;
         let applied = self.0.apply(log_id(frame.term, frame.index), header.leader_ts, &payload, &mut Out::default());
-        applied.map_err(|_| invalid("entry", format_args!("a newer Flotilla wrote number {}", frame.index)))?;
+        applied.map_err(|_| invalid("entry", format_args!("a newer Flotilla version wrote index {}", frame.index)))?;
         Ok(Some(header.tag))
     }
 }
@@ -73,7 +73,7 @@ impl<R: BufRead + Seek> Replay<R> {
             }
         }
 
-        let Machine::Partition(machine) = applied.0 else { return Err(invalid("copy", "it is of no partition")) };
+        let Machine::Partition(machine) = applied.0 else { return Err(invalid("backup", "expected partition data")) };
         let mut replay = Self { input, machine, relocations, place: None, ready: VecDeque::new() };
         replay.go_to(replay.log_start())?;
         Ok(replay)
@@ -121,7 +121,7 @@ impl<R: BufRead + Seek> Replay<R> {
         self.place = self.machine.place(offset);
         let Some(place) = self.place else {
             if offset.max(self.machine.clean().end) < self.machine.next_offset() {
-                return Err(invalid("copy", format_args!("it lacks the record at offset {offset}")));
+                return Err(invalid("backup", format_args!("the record at offset {offset} is missing")));
             }
             return Ok(());
         };
@@ -138,7 +138,7 @@ impl<R: BufRead + Seek> Replay<R> {
                 return Ok(frame);
             }
         }
-        Err(invalid("copy", format_args!("it lacks entry {index}")))
+        Err(invalid("backup", format_args!("log entry {index} is missing")))
     }
 }
 
@@ -150,5 +150,5 @@ fn installed(snapshot: Frame) -> io::Result<PartitionMachine> {
     let (covered, data) = checkpoint::decode_snapshot(snapshot.data)?;
     let checkpoint: Checkpoint = codec::decode(&data, codec::LIMIT_MAX).map_err(|error| invalid("snapshot", error))?;
     let machine = PartitionMachine::from_checkpoint(checkpoint, covered);
-    machine.map_err(|id| invalid("snapshot", format_args!("{} does not hold", id.name())))
+    machine.map_err(|id| invalid("snapshot", format_args!("invariant {} is violated", id.name())))
 }

@@ -87,7 +87,7 @@ impl Restore {
         for payload in [new_log_start(&machine), lifting].into_iter().flatten() {
             self.append(writer, &machine, Vec::from_iter(next_frame(&machine, &payload))).await?;
         }
-        let last = machine.published().last().ok_or_else(|| invalid("copy", "it is empty"))?;
+        let last = machine.published().last().ok_or_else(|| invalid("backup", "the log is empty"))?;
         log.save_committed(Some(last)).await?;
 
         // Terms are Kafka's leader epochs. A consumer that outlives the copied cluster asks where its epoch ended only
@@ -117,7 +117,7 @@ impl Restore {
         writer.below(QUEUED_BYTES).await;
         if !writer.append(self.group, entries.iter().cloned().map(to_stored).collect(), unwatched()) {
             let closed = writer.closed().borrow().as_ref().map(crate::log_store::closed);
-            return Err(closed.unwrap_or_else(|| invalid("copy", "its entries have a gap")));
+            return Err(closed.unwrap_or_else(|| invalid("backup", "the log entries have a gap")));
         }
         machine.apply_run(entries.into_iter().map(|entry| (entry, None)).collect())
     }

@@ -25,7 +25,7 @@ impl RaftGroups {
         let bad = |reason: String| futures::future::ready(Err(Error::BadFrame { from, reason })).boxed();
         let request = match Request::from_frame(&frame) {
             Ok(request) if request.from.node() == from => request,
-            Ok(request) => return bad(format!("it speaks for replica {}", request.from)),
+            Ok(request) => return bad(format!("the sender claims to be replica {} of another node", request.from)),
             Err(error) => return bad(error.to_string()),
         };
         let Some(open) = self.get(group) else { return refuse(Refusal::NotOpen) };
@@ -120,7 +120,7 @@ fn answered(answer: Answer) -> BoxFuture<'static, Result<Frame, Error>> {
 
 fn answer<E: std::fmt::Display>(result: Result<Answer, E>) -> Result<Frame, Error> {
     let answer = result.unwrap_or_else(|error| {
-        tracing::debug!(%error, "a group that has stopped was asked");
+        tracing::debug!(%error, "received a request for a stopped Raft group");
         Answer::Refused(Refusal::Stopped)
     });
     Ok(answer.to_frame())

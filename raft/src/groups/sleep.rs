@@ -108,7 +108,7 @@ impl RaftGroups {
             && answers.iter().all(|answer| *answer == Some(Answer::Asleep));
         let stands = rules::accept(&agreement, &group.log_status().0).is_ok();
         if !(agreed && stands && group.sleep_state().sleep_as_leader(agreement, watched)) {
-            tracing::debug!(group = %group.id(), ?answers, "the group does not fall asleep");
+            tracing::debug!(group = %group.id(), ?answers, "the idle Raft group cannot pause its heartbeats");
             group.start_timers();
         }
     }
@@ -126,11 +126,11 @@ impl RaftGroups {
     /// Answers the leader's request to sleep.
     pub(super) fn accept_sleep(&self, group: &Group, from: ReplicaId, agreement: SleepAgreement) -> Answer {
         let agree = || {
-            self.inner.options.quiesce_after.ok_or("it never sleeps")?;
+            self.inner.options.quiesce_after.ok_or("pausing idle Raft groups is disabled on the follower")?;
             let view = self.view();
-            let boot = view.boot(from.node(), false).ok_or("it does not hear its leader's node")?;
+            let boot = view.boot(from.node(), false).ok_or("the follower cannot reach the leader's node")?;
             if agreement.leader != from || view.leads(from.node(), group.id()) != Some(agreement.term) {
-                return Err("its leader's node does not say that it leads");
+                return Err("the leader's node has not announced its leadership");
             }
             rules::accept(&agreement, &group.log_status().0)?;
             let watched = vec![(from.node(), Some(boot))];
@@ -138,7 +138,7 @@ impl RaftGroups {
                 .sleep_state()
                 .sleep_as_follower(group.raft(), agreement, watched)
                 .then_some(())
-                .ok_or("an entry is on its way")
+                .ok_or("a log entry is in flight")
         };
         match agree() {
             Ok(()) => Answer::Asleep,

@@ -111,10 +111,10 @@ pub(crate) fn offer(
 /// Checks that a replica's leader, term and log match the agreement.
 pub(crate) fn accept(agreement: &SleepAgreement, log_status: &LogStatus) -> Result<(), &'static str> {
     if (log_status.leader, log_status.term) != (Some(agreement.leader), agreement.term) {
-        return Err("it follows another leader");
+        return Err("the replica follows another leader");
     }
     if log_status.settled() != Some(agreement.last) && !planted::is(Bug::SleepUnasked) {
-        return Err("its log is another one, or not applied");
+        return Err("the follower's log differs from the leader's, or is not fully applied");
     }
     Ok(())
 }

@@ -171,7 +171,7 @@ fn chunk_suffix(index: u64, number: usize) -> Bytes {
 pub(crate) fn read(reader: &Reader, group: GroupId, index: u64, covered: u64) -> io::Result<Snapshot> {
     let row = |kind, suffix: Bytes| {
         let row = reader.row_at(group, kind, &suffix).map_err(|error| failed(&error))?;
-        row.ok_or_else(|| invalid("checkpoint", format_args!("a part of the one at {index} is missing")))
+        row.ok_or_else(|| invalid("checkpoint", format_args!("a part is missing at index {index}")))
     };
     let head = row(RowKind::Checkpoint, suffix(index))?;
     let head: Head = codec::decode(&head, SMALL_BYTES_MAX).map_err(|error| invalid("checkpoint", error))?;
@@ -182,7 +182,7 @@ pub(crate) fn read(reader: &Reader, group: GroupId, index: u64, covered: u64) ->
     if data.len() as u64 != head.bytes {
         return Err(invalid(
             "checkpoint",
-            format_args!("the one at {index} has {} of {} bytes", data.len(), head.bytes),
+            format_args!("the data at index {index} has {} of {} bytes", data.len(), head.bytes),
         ));
     }
     let last = Position { term: head.mark.term, index: head.mark.index };

@@ -153,7 +153,7 @@ async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
     }
     write(&leader, "after").await.unwrap();
     let stopped = status.borrow().stopped.clone().unwrap();
-    assert!(stopped.contains("quarantined: its log differs from its leader's"), "{stopped}");
+    assert!(stopped.contains("quarantined: the replica's log differs from the leader's"), "{stopped}");
     assert!(bad.quarantined().is_some() && !bad.status_now().leads());
     assert!(leader.metrics().matched[&replica(3)] < leader.metrics().last, "the bad replica acknowledges nothing");
     assert!(cluster.group(2).status_now().stopped.is_none());
@@ -163,7 +163,7 @@ async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
         cluster.boot(3);
         let opened = cluster.nodes[&3].open(GROUP, Kind::Partition, replica(3), None).await;
         let Err(Error::Quarantined { reason, .. }) = opened else { panic!("{opened:?}") };
-        assert!(reason.contains("differs from its leader's"), "{reason}");
+        assert!(reason.contains("differs from the leader's"), "{reason}");
     }
     cluster.nodes[&3].destroy(GROUP, ANY).await.unwrap();
     cluster.nodes[&3].open(GROUP, Kind::Partition, replica(3), None).await.expect("nothing is left of it");

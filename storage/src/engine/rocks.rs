@@ -135,7 +135,7 @@ impl RocksEngine {
         let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
         if let Err(error) = self.family(Table::Log).and_then(|log| self.db.set_options_cf(log, &options).map_err(error))
         {
-            tracing::warn!(%error, "memtables keep their size");
+            tracing::warn!(%error, "cannot resize the RocksDB memtables");
         }
     }
 
@@ -366,7 +366,7 @@ impl Engine for RocksEngine {
         });
         if let Err(error) = started {
             // The committer was dropped with the closure, so every write is refused.
-            tracing::error!(%error, "cannot start the committer's thread");
+            tracing::error!(%error, "cannot start the storage writer thread");
         }
     }
 

@@ -188,7 +188,7 @@ async fn an_append_that_does_not_fit_is_refused_alone() {
     append(&writer, GROUP, entries(5..=6, 1, 20)).await.unwrap();
     for bad in [vec![entry(8, 1, 20)], vec![entry(6, 1, 20)], vec![entry(7, 1, 20), entry(9, 1, 20)]] {
         let refused = append(&writer, GROUP, bad).await.unwrap_err();
-        assert!(refused.why.contains("where 7 follows") || refused.why.contains("where 8 follows"), "{refused}");
+        assert!(refused.why.contains("expected index 7") || refused.why.contains("expected index 8"), "{refused}");
     }
     append(&writer, GROUP, entries(7..=7, 1, 20)).await.unwrap();
     assert_eq!(ids(&reader, GROUP).await, [(5, 1), (6, 1), (7, 1)]);

@@ -291,7 +291,7 @@ async fn bad_input_is_named(place: Place) {
     for name in ["", ".dead", "two\nlines", &"n".repeat(251)] {
         is_invalid(place.flotilla.queue(name).await.map(drop), "name");
     }
-    is_invalid(place.flotilla.queue("jobs.dead").ordered().await.map(drop), "no options");
+    is_invalid(place.flotilla.queue("jobs.dead").ordered().await.map(drop), "without options");
     is_invalid(place.queue().capacity(0).await.map(drop), "capacity");
     is_invalid(place.queue().backoff(MOMENT * 2, MOMENT).await.map(drop), "retry-max");
     is_invalid(place.queue().dedup(Duration::ZERO).await.map(drop), "dedup");

@@ -28,7 +28,11 @@ pub(super) fn takes_direct_io(path: &Path) -> bool {
     // The probe may not exist if opening it failed.
     drop(fs::remove_file(&probe));
     if let Err(error) = &opened {
-        tracing::warn!(path = %path.display(), %error, "no direct i/o on this file system: flushes go through the page cache, at about half the speed");
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "this file system does not support direct I/O: flushes use the page cache, at about half the speed"
+        );
     }
     opened.is_ok()
 }
@@ -40,7 +44,7 @@ pub(super) fn warn_of_read_ahead(path: &Path) {
             path = %path.display(),
             kib = bytes >> 10,
             setting,
-            "this device reads far ahead, so consumers of old records delay commits; write 256 to the setting"
+            "the disk's read-ahead is large, so consumers of old records can delay writes; set read_ahead_kb to 256"
         );
     }
 }

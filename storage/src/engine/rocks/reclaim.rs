@@ -53,7 +53,7 @@ pub(super) fn start(
     let mut sweeper = Sweeper::new(db.clone(), values);
     let run = move || {
         if let Err(error) = sweeper.count() {
-            tracing::warn!(%error, "files with deleted values stay until the next start");
+            tracing::warn!(%error, "cannot reclaim the disk space of deleted data until the node restarts");
         }
         let mut again = sweeper.sweep();
         while let Some(found) = gather(&ranges, &delay, again) {
@@ -137,10 +137,10 @@ fn rewrite(db: &DB, family: &ColumnFamily) {
     match switch("true") {
         // Compacted keys are in the bottom level, which RocksDB rewrites only when forced.
         Ok(()) => compact(db, family, None, None, BottommostLevelCompaction::Force),
-        Err(error) => tracing::warn!(%error, "cannot switch the rewriting of blob files on"),
+        Err(error) => tracing::warn!(%error, "cannot enable garbage collection of RocksDB blob files"),
     }
     if let Err(error) = switch("false") {
-        tracing::warn!(%error, "cannot switch the rewriting of blob files off");
+        tracing::warn!(%error, "cannot disable garbage collection of RocksDB blob files");
     }
 }
 

@@ -52,7 +52,7 @@ impl Synced {
         }
         Err(Error::Corrupt(format!(
             "the write-ahead log ends at {recovered}, but {confirmed} was confirmed: \
-             set this folder aside and let the node be rebuilt from its peers"
+             move this data directory aside and rebuild the node from its peers"
         )))
     }
 

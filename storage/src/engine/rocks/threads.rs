@@ -24,7 +24,7 @@ impl Threads {
 
         let started = builder.spawn(move || {
             if catch_unwind(AssertUnwindSafe(work)).is_err() {
-                tracing::error!(name, "a thread of the store panicked");
+                tracing::error!(name, "a storage thread panicked");
                 let _not_the_first = panicked.set(name);
             }
         });
@@ -71,7 +71,7 @@ mod tests {
         let (writer, _reader) = crate::open(engine, Options::default()).unwrap();
 
         writer.put(Vec::new(), Box::new(|_| panic!("the committer was told to fail")));
-        assert_eq!(why_closed(&writer).await, "the committer has ended");
+        assert_eq!(why_closed(&writer).await, "the storage writer has stopped");
     }
 
     #[tokio::test]

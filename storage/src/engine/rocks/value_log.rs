@@ -246,7 +246,7 @@ impl ValueLog {
         let value = read_at(&file, pointer).map_err(|error| failed(pointer.file, &error))?;
         if value.len() != pointer.value_bytes() || crc32c::crc32c(&value) != pointer.crc32c {
             let path = self.path(pointer.file);
-            return Err(Error::Corrupt(format!("{}: a value is not what was written", path.display())));
+            return Err(Error::Corrupt(format!("{}: checksum mismatch in a stored value", path.display())));
         }
         Ok(Some(value.into()))
     }

@@ -76,7 +76,7 @@ impl Sweeper {
     /// Runs one sweep. Returns whether another sweep should follow at once.
     pub(in super::super) fn sweep(&mut self) -> bool {
         self.try_sweep().unwrap_or_else(|error| {
-            tracing::warn!(%error, "the space of deleted values is not given back yet");
+            tracing::warn!(%error, "cannot reclaim the disk space of deleted data yet");
             self.pending = all_owners();
             false
         })
@@ -258,7 +258,7 @@ fn rows<'a>(db: &'a DB, family: &ColumnFamily, first: &[u8], last: &[u8]) -> imp
 /// Decodes an extent row into the file number and the extent.
 fn parse(row: Row) -> Result<(u64, Extent), Error> {
     let (key, row) = row.map_err(error)?;
-    let number = key.last_chunk().ok_or_else(|| Error::Corrupt(format!("a key of {} bytes", key.len())))?;
+    let number = key.last_chunk().ok_or_else(|| Error::Corrupt(format!("invalid key of {} bytes", key.len())))?;
     Ok((u64::from_be_bytes(*number), codec::decode(&row, ROW_BYTES_MAX)?))
 }
 
