@@ -1,9 +1,11 @@
 //! What programs may rely on, as a list that may only grow: `promised.txt`. It holds commands and flags, config keys,
 //! `/v1` routes and their fields, `/api` fields, metrics, events of `flotilla dev --plain`, Kafka request versions and
 //! queue arguments. `REWRITE=1` adds new entries and never removes one: a missing promise must be restored.
+//! The module `phrases` protects the message text that programs match.
 
 mod commands;
 mod observed;
+mod phrases;
 mod routes;
 
 use std::collections::BTreeSet;
@@ -33,6 +35,7 @@ fn kind(promise: &str) -> &str {
 fn all_that_was_promised_is_there() {
     let promised: Promises = fs::read_to_string(list()).unwrap_or_default().lines().map(str::to_owned).collect();
     let mut cluster = Cluster::start(Options::default());
+    phrases::check_output(&cluster);
     let mut found = commands::all();
     found.extend(observed::events(&mut cluster));
     observed::use_everything(&cluster);

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use harness::{Cluster, binary, feed, http};
@@ -31,12 +31,16 @@ pub fn admin(cluster: &Cluster) -> SocketAddr {
 }
 
 fn run(cluster: &Cluster, arguments: &[&str], input: &str) -> bool {
+    output(cluster, arguments, input).status.success()
+}
+
+pub fn output(cluster: &Cluster, arguments: &[&str], input: &str) -> Output {
     let mut command = Command::new(binary());
     command
         .args(arguments)
         .env("FLOTILLA_ADMIN", &cluster.nodes[0].admin)
         .env("FLOTILLA_BOOTSTRAP", cluster.bootstrap());
-    feed(&mut command, input).status.success()
+    feed(&mut command, input)
 }
 
 /// Makes one of each thing that a cluster shows.
