@@ -46,7 +46,7 @@ pub async fn close_connection(
 ) -> Result<Json<Nothing>, Problem> {
     let cluster = rooms.cluster.operated_by(&caller)?;
     if !cluster.close_client(&name).await {
-        return Err(Problem::not_found(format!("no node that answers has the connection '{name}'")));
+        return Err(Problem::not_found(format!("connection '{name}' was not found on any reachable node")));
     }
     Ok(Json(Nothing {}))
 }

@@ -42,13 +42,13 @@ impl Names<'_> {
             match read(host) {
                 Some(host) => reached_by.push(host),
                 None if self.are_any() => {}
-                None => return Err("The header Host is no name of a host.".to_owned()),
+                None => return Err("The Host header does not contain a valid host name.".to_owned()),
             }
         }
         if let Some(stranger) = reached_by.iter().find(|name| !self.has(name.host())) {
             let name = stranger.host();
             return Err(format!(
-                "This port is not known as {name}: use 127.0.0.1 or localhost, or add the name to admin.hosts."
+                "The host name {name} is not allowed: use 127.0.0.1 or localhost, or add the name to admin.hosts."
             ));
         }
         if method.is_safe() {
@@ -57,14 +57,14 @@ impl Names<'_> {
         // Another port of this host is another site, too.
         let site = headers.get(SEC_FETCH_SITE).map(HeaderValue::as_bytes);
         if let Some(b"cross-site" | b"same-site") = site {
-            return Err("Pages of other sites may change nothing here.".to_owned());
+            return Err("Cross-site requests are not allowed to make changes.".to_owned());
         }
         for origin in headers.get_all(ORIGIN) {
             let is_ours = read::<Uri>(origin).is_some_and(|origin| self.is_ours(&origin, &reached_by));
             if !is_ours {
                 let origin = origin.as_bytes().escape_ascii();
                 return Err(format!(
-                    "Pages of other sites may change nothing here, and this request is of one: {origin}."
+                    "Cross-site requests are not allowed to make changes. This request has the origin {origin}."
                 ));
             }
         }

@@ -66,10 +66,13 @@ pub async fn set(
     InBody(wanted): InBody<GrantEntry>,
 ) -> Result<Json<Changed>, Problem> {
     if wanted.exchange.is_some() && wanted.configure.is_some() {
-        return Err(Problem::unprocessable("the routing keys of an exchange are written and read, not configured"));
+        return Err(Problem::unprocessable(
+            "'configure' cannot be combined with 'exchange': routing keys have only read and write permissions",
+        ));
     }
     // An old image would bring back an expression that was revoked.
-    let image = rooms.confirmed_image().await.ok_or_else(|| Problem::unavailable("the controller does not answer"))?;
+    let image =
+        rooms.confirmed_image().await.ok_or_else(|| Problem::unavailable("the controller is not responding"))?;
     let place = wanted.place();
     let before =
         image.security().rules.grant(&place.user, &place.vhost, place.exchange.as_deref()).cloned().unwrap_or_default();

@@ -40,7 +40,7 @@ pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> 
         Ok(Some(found)) => Ok(found),
         Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
         Err(error) => {
-            Err(Problem::unavailable(format!("the coordinator of group \"{group}\" does not answer: {error}")))
+            Err(Problem::unavailable(format!("the coordinator of group \"{group}\" is not responding: {error}")))
         }
     }
 }

@@ -11,7 +11,7 @@ const VALUE_BYTES: usize = 64;
 const OBJECT_BYTES: usize = 640;
 
 #[derive(Debug, thiserror::Error)]
-#[error("the JSON has too many objects and values for one request: send it in parts")]
+#[error("the JSON body has too many objects and values: split it into several requests")]
 pub struct TooManyValues;
 
 /// Refuses a text whose objects and values, apart from the bytes of their strings, need more than `bytes_max`.

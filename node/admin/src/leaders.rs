@@ -49,7 +49,7 @@ pub async fn transfer_controller(
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     let Some(node) = to.node else {
-        return Err(Problem::conflict("the controller has no preferred leader: name a node"));
+        return Err(Problem::conflict("the controller has no preferred leader: specify a node"));
     };
     led_by(rooms.cluster.operated_by(&caller)?.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
 }

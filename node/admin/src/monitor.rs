@@ -120,7 +120,7 @@ pub async fn history(
         (None, None, Some(queue)) => {
             ChartTarget::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
         }
-        _ => return Err(Problem::bad_request("a history has one subject: give only one of topic, group and queue")),
+        _ => return Err(Problem::bad_request("specify only one of the parameters topic, group and queue")),
     };
 
     let series = rooms.monitor.history(subject, which.span).await;

@@ -245,7 +245,7 @@ pub async fn jsz(State(rooms): State<Rooms>, InQuery(mut depth): InQuery<JszDept
     };
     let mut response = Json(answer).into_response();
     if report.unknown > 0 {
-        let lacks = HeaderValue::from_static("streams or consumers whose figures are unknown are left out");
+        let lacks = HeaderValue::from_static("streams or consumers whose statistics are unavailable are omitted");
         response.headers_mut().insert(INCOMPLETE, lacks);
     }
     response

@@ -134,7 +134,7 @@ impl From<NotBegun> for Problem {
 
 fn cause(risk: &Risk) -> String {
     let Risk { topic, index, left, needed, .. } = risk;
-    format!("{topic}-{index}: {left} replica(s) in sync would be left, {needed} are needed")
+    format!("{topic}-{index}: {left} in-sync replica(s) would remain, but {needed} are required")
 }
 
 impl From<base::Error> for Problem {

@@ -38,8 +38,8 @@ impl EntityNames {
                 "user" => entity.user = part,
                 "client-id" => entity.client_id = part,
                 "ip" => entity.ip = part,
-                "vhost" => entity.vhost = Some(name.clone().ok_or("there is no default vhost: name one")?),
-                _ => return Err(format!("an entity has no '{kind:.80}': use user, client-id, ip or vhost")),
+                "vhost" => entity.vhost = Some(name.clone().ok_or("a vhost quota requires a vhost name")?),
+                _ => return Err(format!("unknown entity type '{kind:.80}': use user, client-id, ip or vhost")),
             }
         }
         Ok(entity)

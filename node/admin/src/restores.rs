@@ -69,9 +69,10 @@ pub async fn step(
     InPath(id): InPath<String>,
     InBody(body): InBody<RestoreStep>,
 ) -> Result<Json<Value>, Problem> {
-    let topic: TopicId = id.parse().map_err(|_| Problem::bad_request(format!("{id} is no id of a topic")))?;
-    let bytes =
-        STANDARD.decode(body.step).map_err(|error| Problem::bad_request(format!("the step is no base64: {error}")))?;
+    let topic: TopicId = id.parse().map_err(|_| Problem::bad_request(format!("{id} is not a valid topic id")))?;
+    let bytes = STANDARD
+        .decode(body.step)
+        .map_err(|error| Problem::bad_request(format!("'step' is not valid base64: {error}")))?;
     rooms.queues.continue_restore(&caller, topic, bytes.into()).await?;
     Ok(Json(json!({})))
 }

@@ -52,7 +52,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     }
     let (pages, document) = documented.split_for_parts();
     let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
-    let unknown = format!("no such page; there are {} /v1/openapi.json", paths.join(" "));
+    let unknown = format!("no such page; the available paths are {} /v1/openapi.json", paths.join(" "));
 
     pages
         .merge(console.route_layer(for_anybody))
@@ -60,7 +60,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
         .merge(management::routes(&rooms, |group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the page answers to another method")
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this endpoint does not support the request's HTTP method")
         })
         .layer(from_fn_with_state(rooms.clone(), foreign::refuse))
         .layer(from_fn_with_state(rooms.clone(), status::timed))

@@ -82,7 +82,7 @@ pub async fn authority(State(rooms): State<Rooms>) -> Result<String, Problem> {
     let security = rooms.image().security().clone();
     let pem: String = security.authority.iter().chain(&security.next_authority).map(|ca| &*ca.certificate).collect();
     if pem.is_empty() {
-        return Err(Problem::not_found("the cluster has no CA: `flotilla tls init` makes one"));
+        return Err(Problem::not_found("the cluster has no CA: run `flotilla tls init` to create one"));
     }
     Ok(pem)
 }

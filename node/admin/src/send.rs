@@ -172,7 +172,9 @@ pub async fn publish(
         matches!(routing.send().await?, PublishOutcome::Routed)
     };
     if !is_routed {
-        return Err(Problem::conflict("no queue would get this message; check the routing key and the bindings"));
+        return Err(Problem::conflict(
+            "the message cannot be routed to any queue; check the routing key and the bindings",
+        ));
     }
     Ok(Json(PublishedMessage { queues }))
 }

@@ -101,7 +101,7 @@ pub async fn change(
     InBody(fields): InBody<UserFields>,
 ) -> Result<Json<UserChanged>, Problem> {
     if fields.name.as_ref().is_some_and(|other| *other != name) {
-        return Err(Problem::unprocessable("a user cannot be renamed: add one, and remove the other"));
+        return Err(Problem::unprocessable("a user cannot be renamed: create a new user and delete the old user"));
     }
     let change = fields.change(&rooms, &name, Presence::Present).await?;
     make(&rooms, &caller, &name, change).await

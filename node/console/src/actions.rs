@@ -137,7 +137,7 @@ impl Action {
                     Field::Keys(name, label, offers) => { (keys::inputs(request, name, label, &offers(request))) }
                     Field::Key(name, offers) => {
                         @for offer in offers(request) { (keys::input(request, name, &offer)) }
-                        small { "If empty, it follows the default." }
+                        small { "Leave empty to use the default." }
                     }
                 }
             }

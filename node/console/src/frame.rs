@@ -49,7 +49,7 @@ const MENU: [(&str, &[Section]); 6] = [
     (
         "Cluster",
         &[
-            ["rafts", "Rafts", "M8 2l6 11H2z"],
+            ["rafts", "Raft groups", "M8 2l6 11H2z"],
             ["operations", "Operations", "M2 5h12l-3-3M14 11H2l3 3"],
             ["configs", "Configs", "M2 4.5h12M2 11.5h12M6 2.5v4M10 9.5v4"],
         ],
@@ -186,10 +186,10 @@ fn who(request: &Request) -> Markup {
     let principal = &request.caller.principal;
     html! {
         @if principal.lacks_login() {
-            "No login is required: whoever reaches this port may see and do the same as you."
+            "Authentication is not required: anyone who can reach this port has the same access as you."
             @if !request.rooms.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
         } @else {
-            "You are " b { (principal.name()) } ". Closing the browser logs you out."
+            "Logged in as " b { (principal.name()) } ". Close the browser to log out."
         }
     }
 }
@@ -208,14 +208,14 @@ pub fn status(request: &Request) -> Markup {
         }
     };
     html! {
-        p.notice.bad.lost { b { "Node " (me) " does not answer." } " This page is out of date." (others) }
+        p.notice.bad.lost { b { "Node " (me) " is not responding." } " This page is out of date." (others) }
         @for node in image.nodes.keys().copied() {
             @if !request.rooms.is_alive(node) {
-                p.notice.bad { b { "Node " (node) " is missing." } " Figures that only it has are left out." (others) }
+                p.notice.bad { b { "Node " (node) " is unreachable." } " Its statistics are not included." (others) }
             } @else if request.rooms.monitor.is_too_old(node) {
                 p.notice.warn {
                     b { "Node " (node) " runs an older version." }
-                    " Records, sizes and history of what it leads appear once it is upgraded."
+                    " Upgrade the node to see the records, sizes and charts of the partitions that it leads."
                 }
             }
         }

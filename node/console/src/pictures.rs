@@ -41,7 +41,9 @@ pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> 
                 (line(1, "consumed", |point| point.consumed))
             }))
             p.spans {
-                @if series.is_partial { span { "Incomplete: a node or a leader did not answer, so figures may be too low." } }
+                @if series.is_partial {
+                    span { "Incomplete: a node or a leader did not respond, so values may be too low." }
+                }
                 @for (choice, value, label) in [(Span::Hour, "", "Last hour"), (Span::Day, "day", "24 hours")] {
                     a href=(request.with(&[("span", value)])) aria-current=(choice == span) { (label) }
                 }
@@ -56,7 +58,7 @@ pub fn strip(request: &Request, cursor: &QueueCursorView) -> Markup {
         return html! { p.empty { "The log is empty." } };
     };
     html! {
-        div.strip role="img" aria-label="The states of the messages along the log" {
+        div.strip role="img" aria-label="Message states in log order" {
             @for stretch in &cursor.strip {
                 a href=(request.with(&[("from", &stretch.from.to_string())])) tabindex="-1"
                     title={ "Offsets " (stretch.from) " to " (stretch.end - 1) } {

@@ -26,7 +26,8 @@ use super::text::url;
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// What a field for a position takes.
-pub const POSITIONS: &str = "earliest, latest, an offset, a time ago such as 2h, or 2026-01-31 12:00 in UTC";
+pub const POSITIONS: &str =
+    "earliest, latest, an offset, a time ago such as 2h, or a UTC time such as 2026-01-31 12:00";
 
 type Parameters = BTreeMap<String, String>;
 
@@ -63,7 +64,8 @@ impl Request {
         if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
             if request.header("hx-request").is_empty() {
-                let message = "Only the console's own pages may post here. Programs use /v1.";
+                let message =
+                    "This path accepts POST requests only from the web console. Use the admin API at /v1 instead.";
                 return Err(Failure::new(StatusCode::FORBIDDEN, message));
             }
             request.form = Form::<Parameters>::from_request(http, &()).await.map_err(Failure::invalid)?.0;
@@ -99,7 +101,7 @@ impl Request {
     }
 
     pub fn required(&self, name: &str) -> Result<&str> {
-        self.given(name).ok_or_else(|| Failure::invalid(format!("the {name} is missing")))
+        self.given(name).ok_or_else(|| Failure::invalid(format!("the {name} is required")))
     }
 
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {

@@ -34,38 +34,46 @@ const COMMON_CONFIGS: [&str; 4] = ["cleanup.policy", "retention.ms", "retention.
 const COMMON: usize = 6;
 
 const QUEUE: &[Words] = &[
-    ("x-message-ttl", "How long a message may wait.", &[]),
-    ("x-max-length", "The most messages that may be ready.", &[]),
-    ("x-dead-letter-exchange", "Where dead messages go; \"\" is the default exchange.", &[]),
-    ("x-dead-letter-routing-key", "Their routing key there.", &[]),
-    ("x-delivery-limit", "How often a message is redelivered before it dies.", &[]),
-    ("x-delayed-retry-min", "The wait before the first redelivery.", &[]),
-    ("x-delayed-retry-max", "The longest wait before a redelivery.", &[]),
-    ("x-delayed-retry-type", "Which redeliveries wait.", &["all", "failed", "returned", "disabled"]),
-    ("x-max-length-bytes", "The most bytes that may be ready.", &[]),
-    ("x-overflow", "What a full queue does.", &["drop-head", "reject-publish", "reject-publish-dlx"]),
-    ("x-expires", "The queue is deleted after so long without use.", &[]),
-    ("x-consumer-timeout", "How long a consumer may hold a message.", &[]),
-    ("x-max-rate", "The most deliveries in a second.", &[]),
-    ("x-dedup-window", "How long a repeated message counts as a duplicate.", &[]),
+    ("x-message-ttl", "How long a message can stay in the queue before it expires.", &[]),
+    ("x-max-length", "The maximum number of ready messages.", &[]),
+    ("x-dead-letter-exchange", "The exchange for dead letters. Enter \"\" for the default exchange.", &[]),
+    ("x-dead-letter-routing-key", "The routing key for dead letters.", &[]),
+    ("x-delivery-limit", "The maximum number of redeliveries before a message is dead-lettered or dropped.", &[]),
+    ("x-delayed-retry-min", "The delay before the first redelivery.", &[]),
+    ("x-delayed-retry-max", "The maximum delay before a redelivery.", &[]),
+    ("x-delayed-retry-type", "Which redeliveries are delayed.", &["all", "failed", "returned", "disabled"]),
+    ("x-max-length-bytes", "The maximum total size of the ready messages.", &[]),
+    ("x-overflow", "The behavior when the queue is full.", &["drop-head", "reject-publish", "reject-publish-dlx"]),
+    ("x-expires", "How long the queue can be unused before it is deleted.", &[]),
+    ("x-consumer-timeout", "How long a consumer can take to acknowledge a message.", &[]),
+    ("x-max-rate", "The maximum number of deliveries per second.", &[]),
+    ("x-dedup-window", "The time window in which duplicate messages are detected.", &[]),
     ("x-max-age", "How long a stream keeps a message, such as 7D or 12h.", &[]),
 ];
 
 /// What only a declaration sets.
 const DECLARED: &[Words] = &[
     ("x-max-priority", "The highest priority, up to 255.", &[]),
-    ("x-single-active-consumer", "Whether one consumer at a time gets messages.", BOOLEAN),
-    ("x-ordered-by", "Messages that agree in this go one at a time; also header:NAME.", &["routing-key", "key"]),
-    ("x-queue-type", "Must match what clients declare.", &["classic", "quorum", "stream"]),
+    ("x-single-active-consumer", "Whether only one consumer at a time receives messages.", BOOLEAN),
+    (
+        "x-ordered-by",
+        "Messages with the same routing-key, key or header:NAME are delivered one at a time.",
+        &["routing-key", "key"],
+    ),
+    ("x-queue-type", "Must match the type that clients declare.", &["classic", "quorum", "stream"]),
 ];
 
-const ALTERNATE: Words = ("alternate-exchange", "Where messages go that no binding takes.", &[]);
+const ALTERNATE: Words = ("alternate-exchange", "The exchange for messages that match no binding.", &[]);
 
 const EXCHANGE: &[Words] = &[
     ALTERNATE,
-    ("x-delayed-type", "How an x-delayed-message exchange routes.", &["direct", "topic", "fanout", "headers"]),
-    ("hash-header", "The header that a consistent hash is taken of.", &[]),
-    ("hash-property", "Or the property.", &["message_id", "correlation_id", "timestamp"]),
+    ("x-delayed-type", "The routing type of an x-delayed-message exchange.", &["direct", "topic", "fanout", "headers"]),
+    ("hash-header", "The header that a consistent-hash exchange hashes instead of the routing key.", &[]),
+    (
+        "hash-property",
+        "The property that a consistent-hash exchange hashes instead of the routing key.",
+        &["message_id", "correlation_id", "timestamp"],
+    ),
 ];
 
 const PROPERTIES: &[Words] = &[
@@ -74,12 +82,12 @@ const PROPERTIES: &[Words] = &[
     ("correlation_id", "", &[]),
     ("reply_to", "The queue for the reply.", &[]),
     ("priority", "From 0 to 255.", &[]),
-    ("expiration", "How long the message may wait.", &[]),
-    ("delivery_mode", "2 is persistent, 1 transient; 2 if empty.", &["1", "2"]),
+    ("expiration", "How long the message can stay in a queue before it expires.", &[]),
+    ("delivery_mode", "1 is transient, and 2 is persistent. The default is 2.", &["1", "2"]),
     ("type", "", &[]),
     ("app_id", "", &[]),
     ("content_encoding", "", &[]),
-    ("timestamp", "Seconds since 1970.", &[]),
+    ("timestamp", "Unix time in seconds.", &[]),
 ];
 
 /// The value of one of Kafka's settings, with its unit.

@@ -116,8 +116,8 @@ pub fn reason(word: &str) -> &str {
     match word {
         "rejected" => "rejected by a consumer",
         "expired" => "expired",
-        "delivery_limit" => "failed too often",
-        "maxlen" => "over the length limit",
+        "delivery_limit" => "exceeded the delivery limit",
+        "maxlen" => "exceeded the queue length limit",
         other => other,
     }
 }

@@ -145,5 +145,5 @@ pub fn moves(moves: &mut dyn Iterator<Item = &Move>) -> Markup {
             }
         }
     };
-    table(&["Partition", "Nodes, leader first", "#To copy"], "No partition moves.", rows)
+    table(&["Partition", "Replica nodes (leader first)", "#To copy"], "No partitions need to move.", rows)
 }

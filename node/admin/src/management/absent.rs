@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use super::ApiError;
 
-const USERS: &str = "there is no such page: users and permissions are set one by one";
-pub const PARAMETERS: &str = "there are no parameters: Flotilla has no shovels, federation or other plugins";
-pub const OPERATOR_POLICIES: &str = "there are no operator policies: set the same keys in an ordinary policy";
+const USERS: &str = "no such page: manage users and permissions individually";
+pub const PARAMETERS: &str =
+    "runtime parameters are not supported: Flotilla has no shovels, federation or other plugins";
+pub const OPERATOR_POLICIES: &str = "operator policies are not supported: set the same keys in a regular policy";
 
 /// Answers every path under `/api` that has no route.
 pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, ApiError> {
@@ -25,7 +26,7 @@ pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, ApiError> {
         ["federation-links" | "shovels", rest @ ..] => (rest.len() <= 1, PARAMETERS),
         ["global-parameters" | "extensions", rest @ ..] => (rest.is_empty(), PARAMETERS),
         ["deprecated-features"] | ["deprecated-features", "used"] => (true, "no feature is deprecated"),
-        _ => return Err(ApiError::new(StatusCode::NOT_FOUND, format!("Flotilla has no page {}.", uri.path()))),
+        _ => return Err(ApiError::new(StatusCode::NOT_FOUND, format!("Flotilla has no endpoint {}.", uri.path()))),
     };
     match method {
         Method::GET | Method::HEAD if is_list => Ok(Json(json!([]))),
@@ -35,5 +36,5 @@ pub async fn page(method: Method, uri: Uri) -> Result<Json<Value>, ApiError> {
 }
 
 pub async fn method(method: Method, uri: Uri) -> ApiError {
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, format!("The page {} does not take {method}.", uri.path()))
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, format!("The endpoint {} does not support {method}.", uri.path()))
 }

@@ -86,7 +86,7 @@ impl Fields {
             Value::Null => Ok(None),
             Value::String(text) => Ok(Some(text)),
             Value::Number(number) if number.is_i64() => Ok(Some(number.to_string())),
-            other => Err(expected(name, "a text", &other)),
+            other => Err(expected(name, "a string", &other)),
         }
     }
 
@@ -155,7 +155,7 @@ impl Fields {
             Value::String(tags) => {
                 tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect()
             }
-            tags => Vec::deserialize(&tags).map_err(|_| expected("tags", "a list of texts", &tags))?,
+            tags => Vec::deserialize(&tags).map_err(|_| expected("tags", "a list of strings", &tags))?,
         };
         let default_queue_type = default_queue_type.filter(|kind| !kind.is_empty() && kind != UNDEFINED);
         Ok(Some(VhostMetadata { description: description.unwrap_or_default(), tags, default_queue_type }))
@@ -211,7 +211,7 @@ impl Fields {
             Value::Null => 0,
             given => {
                 let digits = given.as_str().map_or_else(|| given.to_string(), str::to_owned);
-                digits.trim_end_matches(".0").parse().map_err(|_| expected("priority", "a whole number", &given))?
+                digits.trim_end_matches(".0").parse().map_err(|_| expected("priority", "an integer", &given))?
             }
         };
         Ok(PolicyDeclaration {

@@ -133,7 +133,9 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
         // Policies are the first rows but for the virtual hosts.
         if label.kind == Kind::Policy {
             if Instant::now() >= until {
-                return Err(ApiError::bad_request("The policies take too long to check: send them in parts."));
+                return Err(ApiError::bad_request(
+                    "Validating the policies timed out: split them into several imports.",
+                ));
             }
             tokio::task::yield_now().await;
         }
@@ -162,7 +164,7 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
     if rooms.access.allows(caller, RequiredAccess::ADMINISTER).is_err() {
         for label in users.drain(..).map(|(label, _)| label).chain(grants.drain(..).map(|(label, _)| label)) {
             let why =
-                format!("only an administrator's import takes {}s: log in as a user with the role admin", label.kind);
+                format!("only an administrator can import {}s: authenticate as a user with the role admin", label.kind);
             report.leave_out(label, why);
         }
     }
@@ -188,7 +190,7 @@ fn plan_limits(draft: &mut Draft, rows: Vec<Limits>, report: &mut Report) -> Vec
     let mut changes = Vec::new();
     for (label, change) in rows {
         if changes.len() >= QUOTAS_MAX {
-            report.leave_out(label, format!("a cluster may have {QUOTAS_MAX} entries of quotas"));
+            report.leave_out(label, format!("a cluster can have at most {QUOTAS_MAX} quota entries"));
         } else if let Err(refused) = draft.set_quota(change.clone()) {
             report.leave_out(label, refused.message);
         } else {
@@ -203,7 +205,7 @@ async fn plan_users(draft: &mut Security, rows: Vec<(Label, users::Wanted)>, rep
     let mut changes = Vec::new();
     for (number, (label, wanted)) in rows.into_iter().enumerate() {
         if number >= USERS_MAX {
-            report.leave_out(label, format!("a cluster may have {USERS_MAX} users"));
+            report.leave_out(label, format!("a cluster can have at most {USERS_MAX} users"));
             continue;
         }
         match wanted.change().await.and_then(|change| draft.apply(change.clone()).map(|()| change)) {
@@ -289,7 +291,7 @@ async fn run(
     let state = match all.await {
         Ok(()) => Stage::Done,
         Err(why) => {
-            tracing::warn!(why, "the import of definitions stops");
+            tracing::warn!(why, "the definitions import stopped before it was complete");
             Stage::Interrupted
         }
     };
@@ -320,7 +322,7 @@ async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch:
             report.send_modify(|report| report.remaining -= 1);
             if logged.elapsed() >= LOG_EVERY {
                 logged = Instant::now();
-                tracing::info!(remaining = report.borrow().remaining, "definitions are being imported");
+                tracing::info!(remaining = report.borrow().remaining, "importing definitions");
             }
         }
     }

@@ -123,14 +123,14 @@ pub fn are_none(table: &Value) -> bool {
 
 /// Reads a table such as `{"max-queues": 9}`.
 pub fn read(entity: QuotaEntity, table: Value) -> Result<QuotaChange, TopologyError> {
-    let values = serde_json::from_value(table).map_err(|why| invalid(format!("limits are whole numbers: {why}")))?;
+    let values = serde_json::from_value(table).map_err(|why| invalid(format!("limits must be integers: {why}")))?;
     checked(entity, &values)
 }
 
 fn checked(entity: QuotaEntity, values: &BTreeMap<String, Option<i64>>) -> Result<QuotaChange, TopologyError> {
     if let Some(key) = values.keys().find(|key| !QuotaKey::named(key).is_some_and(QuotaKey::is_limit)) {
         let other = if entity.vhost.is_some() { QuotaKey::MaxQueues } else { QuotaKey::MaxChannels };
-        return Err(invalid(format!("'{key:.80}' is no limit: use max-connections or {}", other.name())));
+        return Err(invalid(format!("unknown limit '{key:.80}': use max-connections or {}", other.name())));
     }
     let values = values.iter().map(|(key, value)| (key.as_str(), value.map(|value| value as f64)));
     QuotaChange::new(entity, values).map_err(|error| invalid(error.message))

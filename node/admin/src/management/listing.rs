@@ -82,10 +82,12 @@ impl Paging {
     fn check(&self) -> Result<(), ApiError> {
         let columns = self.columns.as_deref().unwrap_or_default().split(',');
         if columns.clone().count() > COLUMNS_MAX {
-            return Err(ApiError::bad_request(format!("a query may name {COLUMNS_MAX} columns")));
+            return Err(ApiError::bad_request(format!("a query can select at most {COLUMNS_MAX} columns")));
         }
         if columns.chain(self.name.as_deref()).chain(self.sort.as_deref()).any(|text| text.len() > TEXT_BYTES_MAX) {
-            return Err(ApiError::bad_request(format!("name, sort and each column may have {TEXT_BYTES_MAX} bytes")));
+            return Err(ApiError::bad_request(format!(
+                "'name', 'sort' and each column name must be at most {TEXT_BYTES_MAX} bytes long"
+            )));
         }
         Ok(())
     }
@@ -106,7 +108,7 @@ impl Paging {
         let filtered = rows.len();
         let pages = rows.len().div_ceil(size).max(1);
         if !(1..=pages).contains(&page) {
-            return Err(ApiError::bad_request(format!("page out of range: there are {pages}")));
+            return Err(ApiError::bad_request(format!("page out of range: 'page' must be between 1 and {pages}")));
         }
         let items: Vec<Value> = rows.into_iter().skip((page - 1) * size).take(size).map(narrowed).collect();
         Ok(Json(json!({

@@ -132,7 +132,7 @@ pub async fn get(
 ) -> Result<Json<Value>, ApiError> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
     let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
-    let count = number(&count)?.ok_or_else(|| ApiError::bad_request("count is missing"))?.min(GET_MAX);
+    let count = number(&count)?.ok_or_else(|| ApiError::bad_request("the field 'count' is required"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
 
     // Hold all messages until the end: the next get would return a requeued one.
@@ -206,7 +206,7 @@ fn number(value: &Value) -> Result<Option<usize>, ApiError> {
         Value::String(text) => text.parse().ok(),
         other => other.as_u64().and_then(|number| usize::try_from(number).ok()),
     };
-    number.map(Some).ok_or_else(|| ApiError::bad_request(format!("{value} is no count")))
+    number.map(Some).ok_or_else(|| ApiError::bad_request(format!("expected a non-negative integer, not {value}")))
 }
 
 #[cfg(test)]

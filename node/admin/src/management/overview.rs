@@ -21,7 +21,8 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
     ("quorum_queue", "Every queue is replicated by Raft."),
     (
         "stream_queue",
-        "NServiceBus does not start without this flag. A queue declared as a stream is an ordinary queue.",
+        "NServiceBus does not start without this flag. While streams are disabled, a queue declared as a stream \
+         is an ordinary queue.",
     ),
 ];
 /// Some clients want a version of Erlang.

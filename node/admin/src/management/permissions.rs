@@ -136,7 +136,7 @@ pub async fn delete_topics(
 
 /// Clients take a 404 for success, so only an image that the controller has confirmed may lack the grant.
 async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, ApiError> {
-    let unconfirmed = || ApiError::unavailable("the controller does not answer".to_owned());
+    let unconfirmed = || ApiError::unavailable("the controller is not responding".to_owned());
     let grants = which.select(&*rooms.confirmed_image().await.ok_or_else(unconfirmed)?, of);
     if grants.is_empty() {
         return Err(ApiError::not_found());

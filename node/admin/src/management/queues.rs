@@ -56,7 +56,7 @@ pub async fn delete(
 ) -> Result<StatusCode, ApiError> {
     // Another node may just have made the queue.
     if rooms.queues.queue(&vhost, &name).is_none() && !Box::pin(rooms.queues.check_topology()).await {
-        return Err(ApiError::unavailable("this node reaches no controller".to_owned()));
+        return Err(ApiError::unavailable("this node cannot reach the controller".to_owned()));
     }
 
     let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;

@@ -128,7 +128,10 @@ pub async fn from_rejection(response: Response) -> Response {
         return response;
     }
     if status == StatusCode::PAYLOAD_TOO_LARGE {
-        let reason = format!("The request has more than {} MiB: send it in parts.", super::BODY_BYTES_MAX >> 20);
+        let reason = format!(
+            "The request body is larger than {} MiB: split it into several requests.",
+            super::BODY_BYTES_MAX >> 20
+        );
         return ApiError::new(status, reason).into_response();
     }
     let text = to_bytes(response.into_body(), REJECTION_BYTES_MAX).await.unwrap_or_default();

@@ -85,7 +85,7 @@ async fn wanted_limits(rooms: &Rooms, user: &str, table: Value) -> Result<Option
         return Ok(None);
     }
     if let Err(why) = rooms.cluster.require(Level::V5).await {
-        tracing::warn!(user, %why, "the limits of a user are left out");
+        tracing::warn!(user, %why, "skipped the limits of a user");
         return Ok(None);
     }
     limits::read(QuotaEntity::of_user(user), table).map(Some)
@@ -116,7 +116,9 @@ impl Wanted {
             (Some(hash), None | Some(SHA256)) => Some((Algorithm::Sha256, hash)),
             (Some(hash), Some(SHA512)) => Some((Algorithm::Sha512, hash)),
             (Some(_), Some(other)) => {
-                return Err(invalid(format!("a hash of {other:.80} is not taken: give a password")));
+                return Err(invalid(format!(
+                    "the hashing algorithm {other:.80} is not supported: specify a password instead of a hash"
+                )));
             }
         };
         Ok(Self { name, tags: tags(fields.take("tags"))?, password: secret(fields, "password")?, hash })
@@ -139,7 +141,7 @@ impl Wanted {
 
 /// An empty text counts as none. The error does not repeat the value.
 fn secret(fields: &mut Fields, name: &str) -> Result<Option<String>, TopologyError> {
-    let text = fields.text(name).map_err(|_| invalid(format!("'{name}' must be a text")))?;
+    let text = fields.text(name).map_err(|_| invalid(format!("'{name}' must be a string")))?;
     Ok(text.filter(|text| !text.is_empty()))
 }
 
@@ -148,7 +150,7 @@ fn tags(given: Value) -> Result<Option<Vec<String>>, TopologyError> {
     let texts = match given {
         Value::Null => return Ok(None),
         Value::String(text) => vec![text],
-        other => serde_json::from_value(other).map_err(|_| invalid("'tags' must be a text or a list of texts"))?,
+        other => serde_json::from_value(other).map_err(|_| invalid("'tags' must be a string or a list of strings"))?,
     };
     let tags = texts.iter().flat_map(|text| text.split(',')).map(str::trim).filter(|tag| !tag.is_empty());
     let mut seen = BTreeSet::new();

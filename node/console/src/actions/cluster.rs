@@ -81,7 +81,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
     Ok(Step::Plan(html! {
         p { "Moves " (counted(plan.moves.len() as u64, "partition")) " and copies " (bytes(plan.bytes())) "." }
         @if let Some(stay) = plan.stays.first() {
-            p { (plan.stays.len()) " cannot move, such as " (stay.topic) "-" (stay.index) ": " (stay.why) "." }
+            p { (plan.stays.len()) " cannot be moved, for example " (stay.topic) "-" (stay.index) ": " (stay.why) "." }
         }
         (table(&["Node", "#Leaders", "#Replicas", "#Size"], "", loads))
         (moves(&mut plan.moves.iter()))
@@ -95,8 +95,10 @@ async fn drain(request: &Request) -> Result<Step> {
         return Ok(begun(cluster.drain(id, false).await?.operation));
     }
     request.rooms.cluster.plan_drain(id, false).await?;
-    let leads = counted(leads as u64, "leadership");
-    Ok(Step::Plan(paragraph(format!("Node {id} hands over {leads} and keeps its data. It can then be stopped."))))
+    let leads = counted(leads as u64, "partition leader");
+    Ok(Step::Plan(paragraph(format!(
+        "Node {id} transfers {leads} to other nodes and keeps its data. You can then stop the node."
+    ))))
 }
 
 async fn undrain(request: &Request) -> Result<Step> {

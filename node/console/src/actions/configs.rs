@@ -20,7 +20,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "configure-topic",
         title: "Configure topic",
         section: "topics",
-        fields: &[Keys("configs", "Configs; an empty one follows the default", of_topic)],
+        fields: &[Keys("configs", "Configs (leave a field empty to use the default)", of_topic)],
         run: |request| Box::pin(configure_topic(request)),
     },
     Action {
@@ -83,9 +83,9 @@ async fn configure(request: &Request, resource: ConfigResource, offers: &[Offer]
             }
         }
     };
-    let plan = table(&["Config", "Now", "Afterwards"], "Nothing changes.", rows);
+    let plan = table(&["Config", "Current", "New"], "Nothing changes.", rows);
     if changes.iter().any(|change| change.key.contains("retention") || change.key.contains("cleanup")) {
-        let warning = "Less retention or another cleanup policy can delete records, for good.";
+        let warning = "Reducing the retention or changing the cleanup policy can permanently delete records.";
         return Ok(Step::Warning(html! { (plan) p { (warning) } }));
     }
     Ok(Step::Plan(plan))

@@ -51,8 +51,8 @@ async fn redrive(request: &Request) -> Result<Step> {
 
     Ok(Step::Plan(html! {
         (hidden("count", &revived.to_string()))
-        p { "Makes " b { (messages) } " unread again. No other cursor of the log sees them twice." }
-        @for (why, number) in stayed { p { (count(number)) " stay: " (why) "." } }
+        p { "Makes " b { (messages) } " unread again. Other cursors of the log are not affected." }
+        @for (why, number) in stayed { p { (count(number)) " cannot be redriven: " (why) "." } }
     }))
 }
 
@@ -68,7 +68,7 @@ async fn seek(request: &Request) -> Result<Step> {
         // The position must not move on while the plan is read.
         (hidden("position", &moved.offset.to_string()))
         p {
-            "Moves the cursor to offset " (count(moved.offset)) ". It then has "
+            "Moves the cursor to offset " (count(moved.offset)) ". The cursor will have "
             b { (counted(moved.unread_after, "unread message")) } " instead of " (count(moved.unread_before))
             ". Pending messages stay pending."
         }
@@ -86,5 +86,7 @@ async fn delete(request: &Request) -> Result<Step> {
     let figures = was.figures.unwrap_or_default();
     let pending = counted(figures.pending, "pending message");
     let letters = counted(figures.dead_waiting, "waiting dead letter");
-    Ok(Step::Warning(paragraph(format!("Deletes the {noun} with {pending} and {letters}. Records stay."))))
+    Ok(Step::Warning(paragraph(format!(
+        "Deletes the {noun} with {pending} and {letters}. The records in the log are not deleted."
+    ))))
 }

@@ -19,7 +19,7 @@ pub(super) const ACTIONS: &[Action] = &[
         section: "groups",
         fields: &[
             Line("position", "Position", POSITIONS),
-            Line("topic", "Topic", "empty for all that the group reads"),
+            Line("topic", "Topic", "Leave empty for all topics that the group reads."),
         ],
         run: |request| Box::pin(reset(request)),
     },
@@ -62,8 +62,8 @@ async fn reset(request: &Request) -> Result<Step> {
     Ok(Step::Warning(html! {
         // A time ago must not move on while the plan is read.
         @if let Whence::At(SeekTo::TimeMs(ms @ 0..)) = position { (hidden("position", &format!("@{ms}"))) }
-        p { "Sets the offsets of " (partitions) ". Consumers skip what lies before them, and read all that follows." }
-        (table(&["Partition", "#Now", "#Afterwards"], "", rows))
+        p { "Sets the offsets of " (partitions) ". Consumers will start reading at the new offsets." }
+        (table(&["Partition", "#Current offset", "#New offset"], "", rows))
     }))
 }
 
@@ -76,11 +76,14 @@ async fn rebalance(request: &Request) -> Result<Step> {
         .await?
         .before
         .members;
-    let message = format!("The partitions are shared anew among {}.", counted(members as u64, "member"));
+    let members = counted(members as u64, "member");
     if request.is_confirmed() {
+        let message = format!("The partitions are shared anew among {members}.");
         return Ok(Step::Done(message, url("group", &[("group", &id)])));
     }
-    Ok(Step::Plan(paragraph(message + " Consumers may pause meanwhile.")))
+    Ok(Step::Plan(paragraph(format!(
+        "Reassigns the partitions among {members}. Consumers may pause during the rebalance."
+    ))))
 }
 
 async fn delete(request: &Request) -> Result<Step> {
@@ -91,5 +94,7 @@ async fn delete(request: &Request) -> Result<Step> {
     }
 
     let partitions = counted(group.partitions.len() as u64, "partition");
-    Ok(Step::Warning(paragraph(format!("Deletes the group with its offsets in {partitions}. Records stay."))))
+    Ok(Step::Warning(paragraph(format!(
+        "Deletes the group and its committed offsets for {partitions}. No records are deleted."
+    ))))
 }

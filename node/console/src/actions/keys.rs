@@ -23,7 +23,7 @@ pub fn inputs(request: &Request, field: &str, label: &str, offers: &[Offer]) -> 
             label {
                 "Others"
                 textarea name=(field) rows="2" { "\n" (request.text(field)) }
-                small { "one name=value on each line" }
+                small { "Enter one name=value pair per line." }
             }
         }
     }
@@ -42,8 +42,8 @@ pub fn input(request: &Request, field: &str, offer: &Offer) -> Markup {
             small {
                 (offer.hint)
                 @match offer.unit {
-                    Some(Unit::Millis) => { " A time such as 30s or 7d." }
-                    Some(Unit::Bytes) => { " A size such as 64 MiB." }
+                    Some(Unit::Millis) => { " Enter a duration such as 30s or 7d." }
+                    Some(Unit::Bytes) => { " Enter a size such as 64 MiB." }
                     None => {}
                 }
             }

@@ -22,7 +22,7 @@ use crate::widgets::{ROWS, queue_link};
 
 /// AMQP's delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
-const HEADERS: Field = Lines("headers", "Headers", "one name=value on each line");
+const HEADERS: Field = Lines("headers", "Headers", "Enter one name=value pair per line.");
 const BODY: Field = Lines("body", "Body", "");
 
 pub(super) const ACTIONS: &[Action] = &[
@@ -31,8 +31,8 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Produce",
         section: "topics",
         fields: &[
-            Line("partition", "Partition", "empty for the key's partition, or 0 without a key"),
-            Line("key", "Key", "empty for none"),
+            Line("partition", "Partition", "If empty, the key determines the partition (0 without a key)."),
+            Line("key", "Key", "Leave empty for no key."),
             HEADERS,
             BODY,
         ],
@@ -43,7 +43,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Publish",
         section: "queues",
         fields: &[
-            Line("exchange", "Exchange", "empty for the default exchange, which routes by queue name"),
+            Line("exchange", "Exchange", "Leave empty for the default exchange, which routes by queue name."),
             Line("key", "Routing key", ""),
             HEADERS,
             BODY,
@@ -66,7 +66,10 @@ async fn produce(request: &Request) -> Result<Step> {
     let partition = record.partition();
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
-            p { "Appends this record to partition " (partition) " of " (topic.name) ". Its consumers will get it." }
+            p {
+                "Appends this record to partition " (partition) " of " (topic.name)
+                ". Consumers will receive the record."
+            }
             pre { (request.text("body")) }
         }));
     }
@@ -89,14 +92,16 @@ async fn publish(request: &Request) -> Result<Step> {
     let routing = request.rooms.queues.admit(message)?.route().await?;
 
     let Some(first) = routing.queues().next().cloned() else {
-        return Err(Failure::refused("no queue would get this message; check the routing key and the bindings"));
+        return Err(Failure::refused(
+            "the message cannot be routed to any queue; check the routing key and the bindings",
+        ));
     };
     let is_alike = routing.queues().all(|queue| queue.kind() == first.kind());
     let noun = if is_alike { first.kind().to_string() } else { "destination".to_owned() };
     let queues = counted(routing.queues().count() as u64, &noun);
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
-            p { "Puts this message into " (queues) ":" }
+            p { "Publishes this message to " (queues) ":" }
             ul { @for queue in routing.queues().take(ROWS) { li { (queue_link(queue)) } } }
             pre { (request.text("body")) }
         }));

@@ -20,22 +20,26 @@ const RATE_DEFAULT: u32 = 100;
 /// The work of one request. Between two, a redrive shows its progress and can be stopped.
 const ROUND_SECONDS: u64 = 2;
 
-const COUNT: Field = Line("count", "How many", "empty for all that are ready");
-const RATE: Field = Line("rate", "Messages per second", "empty for 100");
+const COUNT: Field = Line("count", "Number of messages", "Leave empty for all ready messages.");
+const RATE: Field = Line("rate", "Messages per second", "The default is 100.");
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "redrive",
         title: "Redrive",
         section: "queues",
-        fields: &[COUNT, Line("to", "Where to", "a queue; empty for the queue that each message died in"), RATE],
+        fields: &[
+            COUNT,
+            Line("to", "Target queue", "Leave empty to send each message back to its source queue."),
+            RATE,
+        ],
         run: |request| Box::pin(redrive(request)),
     },
     Action {
         name: "move",
         title: "Move messages",
         section: "queues",
-        fields: &[Line("to", "Where to", "a queue"), COUNT, RATE],
+        fields: &[Line("to", "Target queue", "The queue that receives the messages."), COUNT, RATE],
         run: |request| Box::pin(redrive(request)),
     },
     Action {
@@ -57,7 +61,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let wanted = wanted.min(request.rooms.queues.cursors().counts(&queue).await?.ready);
         let targets = match &to {
-            Some(to) => html! { p { "All go to " (queue_link(to)) "." } },
+            Some(to) => html! { p { "All messages are sent to " (queue_link(to)) "." } },
             None => origins(request, &queue, wanted).await?,
         };
         return Ok(Step::Plan(html! {
@@ -68,7 +72,10 @@ async fn redrive(request: &Request) -> Result<Step> {
                 ", which takes about " (duration(wanted.div_ceil(rate.into()) * 1_000)) ". Keep this page open."
             }
             (targets)
-            p { "A message leaves only after its target has it, so a failure can repeat it but never lose it." }
+            p {
+                "Each message is removed only after the target queue has stored it. A failure can cause \
+                 duplicates, but cannot lose messages."
+            }
         }));
     }
 
@@ -108,15 +115,17 @@ async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<M
             tr {
                 td { @match origin.as_ref().map(|name| request.queue_named(name)) {
                     Some(Ok(target)) => { (queue_link(&target)) }
-                    Some(Err(failure)) => { "nowhere: " (failure.message) }
-                    None => { "nowhere: these are no dead letters, so name a queue for them" }
+                    Some(Err(failure)) => { "No target: " (failure.message) }
+                    None => { "No target: these messages are not dead letters, so specify a target queue" }
                 } }
                 (numbers(&[count(*messages)]))
             }
         }
-        @if seen < wanted { tr { td { "the rest, each to where it died" } (numbers(&[count(wanted - seen)])) } }
+        @if seen < wanted {
+            tr { td { "The source queues of the remaining messages" } (numbers(&[count(wanted - seen)])) }
+        }
     };
-    Ok(table(&["Back to", "#Messages"], "No message is ready.", rows))
+    Ok(table(&["Target queue", "#Messages"], "No messages are ready.", rows))
 }
 
 async fn seek(request: &Request) -> Result<Step> {
@@ -128,9 +137,12 @@ async fn seek(request: &Request) -> Result<Step> {
             if log.offset == log.end { request.rooms.queues.cursors().counts(&queue).await?.ready } else { 0 };
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
-            p { "Moves the cursor to offset " (log.offset) ". Earlier messages are not delivered any more." }
+            p { "Moves the cursor to offset " (log.offset) ". Earlier messages will not be delivered." }
             @if skipped > 0 { p { "Skips " (counted(skipped, "ready message")) "." } }
-            p { "Up to " (counted(log.end.abs_diff(log.offset), "message")) " follow, acknowledged ones included." }
+            p {
+                "Up to " (counted(log.end.abs_diff(log.offset), "message"))
+                " can be delivered from there, including messages that were already acknowledged."
+            }
         }));
     }
 
@@ -146,7 +158,8 @@ async fn purge(request: &Request) -> Result<Step> {
         let dropped = counted(counts.ready + counts.delayed, "message");
         // Messages that wait for a transaction count as delayed, and stay.
         let up_to = if counts.delayed > 0 { "up to " } else { "" };
-        let message = format!("Drops {up_to}{dropped}. The {} that consumers hold stay.", count(counts.unacked));
+        let message =
+            format!("Deletes {up_to}{dropped}. Unacknowledged messages ({}) are not deleted.", count(counts.unacked));
         return Ok(Step::Warning(paragraph(message)));
     }
     let dropped = request.rooms.queues.cursors().purge(&queue).await?;

@@ -24,7 +24,7 @@ use crate::text::{counted, queue_url, url};
 use crate::widgets::queue_link;
 
 pub(super) const NAME: Field = Line("name", "Name", "");
-pub(super) const VHOST: Field = Line("vhost", "Virtual host", "empty for /");
+pub(super) const VHOST: Field = Line("vhost", "Virtual host", "The default is /.");
 const EXCHANGE_TYPES: &[&str] =
     &["direct", "topic", "fanout", "headers", "x-consistent-hash", "x-modulus-hash", "x-delayed-message"];
 
@@ -35,8 +35,8 @@ pub(super) const ACTIONS: &[Action] = &[
         section: "topics",
         fields: &[
             NAME,
-            Line("partitions", "Partitions", "empty for the default"),
-            Line("replicas", "Replicas", "empty for the default"),
+            Line("partitions", "Partitions", "Leave empty to use the default."),
+            Line("replicas", "Replicas", "Leave empty to use the default."),
             Keys("configs", "Configs", |request| settings::topic_configs(request, None)),
         ],
         run: |request| Box::pin(create_topic(request)),
@@ -89,7 +89,7 @@ pub(super) const ACTIONS: &[Action] = &[
             Choice("kind", "Kind", &["queue", "exchange"]),
             Line("destination", "Destination", ""),
             Line("key", "Binding key", ""),
-            Lines("arguments", "Arguments", "one name=value on each line"),
+            Lines("arguments", "Arguments", "Enter one name=value pair per line."),
         ],
         run: |request| Box::pin(bind(request)),
     },
@@ -115,7 +115,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
 
     let topic = request.rooms.cluster.create_topic(&request.caller, topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
-        notes.push(format!("A topic with two replicas stops while either is away. {RAISE_REPLICAS}"));
+        notes.push(format!("A topic with two replicas is unavailable while either replica is down. {RAISE_REPLICAS}"));
     }
     let partitions = counted(topic.partitions as u64, "partition");
     let what = format!("topic {} with {partitions} of {}", topic.name, counted(topic.replication as u64, "replica"));
@@ -132,12 +132,12 @@ async fn delete_topic(request: &Request) -> Result<Step> {
         let states = request.rooms.log.states(logs, Whence::At(SeekTo::End)).await;
         let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
         return Ok(Step::Warning(html! {
-            p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " with all records, for good." }
-            @if states.len() == topic.partitions.len() { p { "It has up to " (counted(offsets, "record")) "." } }
-            @else { p { "A leader does not answer, so the number of records is unknown." } }
+            p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " and all records permanently." }
+            @if states.len() == topic.partitions.len() { p { "The topic has up to " (counted(offsets, "record")) "." } }
+            @else { p { "A partition leader is not responding, so the number of records is unknown." } }
             @if let Some(queue) = request.rooms.image().queue_of_topic(topic.id) {
                 @let kind = queue.kind().to_string();
-                p { "The " (kind) " " (queue_link(queue)) " lives in this topic, and goes with it." }
+                p { "The " (kind) " " (queue_link(queue)) " is stored in this topic and will also be deleted." }
             }
         }));
     }
@@ -170,11 +170,11 @@ async fn delete_queue(request: &Request) -> Result<Step> {
         let stats = request.rooms.queues.cursors().stats_with_all_consumers(&queue).await;
         let counts = stats.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
-            p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings, for good." }
+            p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings. This cannot be undone." }
             @if let Some(counts) = counts {
                 @let messages = counts.ready + counts.unacked + counts.delayed;
                 p { "It has " (counted(messages, "message")) " and " (counted(counts.consumers, "consumer")) "." }
-            } @else { p { "The leader does not answer, so the number of messages is unknown." } }
+            } @else { p { "The leader is not responding, so the number of messages is unknown." } }
         }));
     }
     request.rooms.access.throttle_of(&request.caller).mutate().await;
@@ -211,7 +211,9 @@ async fn delete_exchange(request: &Request) -> Result<Step> {
         request.rooms.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
     if !request.is_confirmed() {
         let bindings = counted(exchange.bindings.len() as u64, "binding");
-        return Ok(Step::Warning(paragraph(format!("Deletes the exchange with {bindings}. Queues stay."))));
+        return Ok(Step::Warning(paragraph(format!(
+            "Deletes the exchange and its {bindings}. No queues are deleted."
+        ))));
     }
     request.rooms.queues.delete_exchange(&request.caller, request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))

@@ -22,7 +22,8 @@ async fn abort(request: &Request) -> Result<Step> {
 
     let partitions = counted(transaction.partitions.len() as u64, "partition");
     Ok(Step::Warning(paragraph(format!(
-        "Aborts the open transaction in {partitions}: its records are never delivered, and its offsets are dropped. \
-         Its producer gets an error. A Flink job that commits it after a restart loses these records."
+        "Aborts the open transaction in {partitions}. The transaction's records are never delivered to \
+         read_committed consumers, its offsets are discarded, and its producer gets an error. A Flink job that \
+         commits this transaction after a restart loses these records."
     ))))
 }

@@ -39,9 +39,9 @@ pub(super) const ACTIONS: &[Action] = &[
         fields: &[
             NAME,
             VHOST,
-            Line("pattern", "Pattern", "a regular expression that matches anywhere in a name, such as ^jobs"),
+            Line("pattern", "Pattern", "A regular expression that matches anywhere in a name, such as ^jobs"),
             Choice("apply-to", "Applies to", APPLIES_TO),
-            Line("priority", "Priority", "of the policies that match, the highest applies; empty for 0"),
+            Line("priority", "Priority", "If several policies match, the highest priority wins. The default is 0."),
             Keys("arguments", "Definition", |_| settings::arguments(ArgumentsOf::Policy)),
         ],
         run: |request| Box::pin(set_policy(request)),
@@ -66,7 +66,7 @@ async fn create_vhost(request: &Request) -> Result<Step> {
     request.operating()?;
     let name = request.required("name")?;
     if !request.is_confirmed() {
-        return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}”, unless it exists."))));
+        return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}” if it does not exist."))));
     }
     request.rooms.queues.add_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
@@ -81,8 +81,8 @@ async fn delete_vhost(request: &Request) -> Result<Step> {
         let [queues, streams, buckets] = counts_by_section(&vhost).map(|number| number as u64);
         let logs = [counted(queues, "queue"), counted(streams, "stream"), counted(buckets, "bucket")].join(", ");
         let exchanges = counted(vhost.exchanges.len() as u64, "exchange");
-        let message = format!("Deletes {logs}, {exchanges} and the policies, with all messages and for good.");
-        return Ok(Step::Warning(paragraph(message + " The connections to this virtual host are closed.")));
+        let message = format!("Deletes {logs}, {exchanges}, all policies and all messages. This cannot be undone.");
+        return Ok(Step::Warning(paragraph(message + " All connections to this virtual host will be closed.")));
     }
     request.rooms.queues.drop_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
@@ -111,7 +111,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
                 @else { "names that match " code { (wanted.pattern) } "." }
             }
             (understood(&wanted.definition, &notes))
-            p { "Queues and streams follow it at once. A length limit or an expiry can delete messages, for good." }
+            p { "The policy takes effect immediately. A length limit or TTL can permanently delete messages." }
         }));
     }
     request.rooms.queues.set_policy(&request.caller, wanted).await?;
@@ -122,7 +122,8 @@ async fn delete_policy(request: &Request) -> Result<Step> {
     let name = request.text("policy");
     let queues = counted(policy(request, name)?.queues as u64, "queue");
     if !request.is_confirmed() {
-        let message = format!("Deletes the policy of {queues}. The next policy that matches takes its place.");
+        let message =
+            format!("Deletes the policy, which applies to {queues}. The next matching policy will apply instead.");
         return Ok(Step::Warning(paragraph(message)));
     }
     request.rooms.queues.drop_policy(&request.caller, request.vhost(), name).await?;
@@ -143,9 +144,9 @@ async fn close_connection(request: &Request) -> Result<Step> {
         return Ok(Step::Warning(html! {
             @if client.is_open_amqp() {
                 p { "Closes the connection of user " (connection.user) " with " (channels) "." }
-                p { "Its unacknowledged messages return to their queues, and its exclusive queues are deleted." }
+                p { "The connection's unacknowledged messages are requeued, and its exclusive queues are deleted." }
             } @else {
-                p { "Closes the connection of this " (client.protocol) " client, which may connect again." }
+                p { "Closes the connection of this " (client.protocol) " client. The client can reconnect." }
             }
         }));
     }

@@ -118,7 +118,7 @@ document.addEventListener("htmx:after:request", (event) => {
 
 document.addEventListener("htmx:error", ({ target }) => {
   if (target.id === "status") document.body.classList.add("offline");
-  if (target.matches?.(".action")) showFailure(target, "The node did not answer. The change may have been made.");
+  if (target.matches?.(".action")) showFailure(target, "The node did not respond. The change may have been applied.");
 });
 
 document.addEventListener("htmx:after:swap", ({ detail }) => {

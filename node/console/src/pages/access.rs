@@ -17,7 +17,7 @@ const DETAILS: [[&str; 3]; 4] = [
     ["name", "Name", ""],
     ["vhost", "Virtual host", "/"],
     ["key", "Routing key", "optional"],
-    ["host", "From", "an IP address"],
+    ["host", "Client address", "an IP address"],
 ];
 
 pub async fn page(request: &Request) -> Result<Page> {
@@ -25,25 +25,34 @@ pub async fn page(request: &Request) -> Result<Page> {
     let security = request.rooms.image().security().clone();
     let switches = request.rooms.access.switches();
     let (tone, mode, refusals) = match switches.authorization {
-        Authorization::Open => ("warn", "The cluster is open: no rule is in force.", "Clients without a login"),
-        Authorization::Watch => {
-            ("warn", "The cluster serves what no rule allows, and lists it here.", "Closing would refuse")
+        Authorization::Open => {
+            ("warn", "Authorization is disabled (mode: open). Permissions are not enforced.", "Unauthenticated clients")
         }
+        Authorization::Watch => (
+            "warn",
+            "Authorization is in watch mode. Requests that lack a permission are allowed, and are listed here.",
+            "Requests that would be denied",
+        ),
         Authorization::Closed if switches.is_lenient() => (
             "warn",
-            "The cluster is closed but not strict: a grant alone opens the streams of Redis and NATS.",
-            "Refused, or served until the cluster is strict",
+            "Authorization is enabled (mode: closed), but is not strict: a vhost permission alone gives access to \
+             Redis and NATS streams.",
+            "Requests that were denied, or that strict mode would deny",
         ),
-        Authorization::Closed => ("good", "The cluster is closed: it refuses what no rule allows.", "Refused"),
+        Authorization::Closed => (
+            "good",
+            "Authorization is enabled (mode: closed). Requests that lack a permission are denied.",
+            "Denied requests",
+        ),
     };
     let body = html! {
-        p class={ "notice " (tone) } { (mode) " " code { "flotilla acl mode" } " changes that." }
+        p class={ "notice " (tone) } { (mode) " " code { "flotilla acl mode" } " changes the mode." }
         (incomplete(missing.lacks.as_deref()))
         (card(refusals, refused(request, missing.rows)))
         (question(request))
         (card("Users", users(request, &security)))
-        (card("ACLs, for topics and groups", acls(request, &security)))
-        (card("Grants, for queues and exchanges", grants(request, &security)))
+        (card("ACLs (topics and groups)", acls(request, &security)))
+        (card("Vhost permissions (queues and exchanges)", grants(request, &security)))
     };
     Ok(Page::still("access", "Access", filter(request), body))
 }
@@ -51,7 +60,8 @@ pub async fn page(request: &Request) -> Result<Page> {
 fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
     let matches = request.filter();
     missing.retain(|one| matches(&one.user) || matches(&one.action));
-    let mut listing = Listing::new(request, "missing", ["User", "Asked to", "=Why", "From", "#Times", "Last"]);
+    let mut listing =
+        Listing::new(request, "missing", ["User", "Action", "=Reason", "Client address", "#Count", "Last seen"]);
     let missing = listing.page(missing, |one| {
         let [user, address, action] = [&one.user, &one.address, &one.action].map(|text| Key::text(text));
         [user, action, Key::Unknown, address, Key::known(one.times), Key::known(one.last_ms)]
@@ -71,7 +81,7 @@ fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
             }
         }
     };
-    listing.table("No such requests are known.", rows)
+    listing.table("No requests found.", rows)
 }
 
 fn reason(why: &str, command: Option<&str>) -> Markup {
@@ -86,10 +96,10 @@ fn question(request: &Request) -> Markup {
     };
     let operations = Operation::ALL.iter().filter(|operation| **operation != Operation::All);
     html! {
-        form.card.search action="access" aria-label="Check a right" {
-            label { "May the user" input name="user" value=(request.text("user")) required; }
+        form.card.search action="access" aria-label="Check a permission" {
+            label { "Check a permission of user" input name="user" value=(request.text("user")) required; }
             (choice("operation", "Operation", operations.map(|operation| operation.word()).collect()))
-            (choice("kind", "On", KINDS.map(Kind::word).into()))
+            (choice("kind", "Resource type", KINDS.map(Kind::word).into()))
             @for [name, label, hint] in DETAILS {
                 label { (label) input name=(name) value=(request.text(name)) placeholder=(hint); }
             }
@@ -98,7 +108,7 @@ fn question(request: &Request) -> Markup {
         @match request.given("user").map(|user| decide(request, user)) {
             Some(Ok(Decision { allowed, why, command })) => {
                 div.notice.good[allowed].bad[!allowed] role="status" {
-                    p { b { @if allowed { "Yes." } @else { "No." } } }
+                    p { b { @if allowed { "Allowed." } @else { "Denied." } } }
                     (reason(&why, command.as_deref()))
                 }
             }
@@ -122,7 +132,7 @@ fn users(request: &Request, security: &Security) -> Markup {
         .users
         .iter()
         .map(|(name, user)| [name.as_str(), user.roles().next().map_or("none", |role| role.name())]);
-    texts(request, "users", ["User", "Role"], "No users found. `flotilla user add` makes one.", rows)
+    texts(request, "users", ["User", "Role"], "No users found. Run `flotilla user add` to create one.", rows)
 }
 
 fn acls(request: &Request, security: &Security) -> Markup {
@@ -139,8 +149,8 @@ fn grants(request: &Request, security: &Security) -> Markup {
     texts(
         request,
         "grants",
-        ["User", "Virtual host", "Configure", "Write", "Read", "Keys of"],
-        "No grants found.",
+        ["User", "Virtual host", "Configure", "Write", "Read", "Exchange (topic permission)"],
+        "No vhost permissions found.",
         rows,
     )
 }

@@ -47,7 +47,7 @@ pub async fn search(request: &Request) -> Result<Page> {
                 label { (label) input name=(name) value=(request.text(name)) placeholder=(hint); }
             }
             button.primary { "Search" }
-            small { "From takes " (POSITIONS) ". Looking moves no cursor." }
+            small { "The From field accepts " (POSITIONS) ". Browsing does not consume records." }
         }
         div #found .card { (table(heads(entries.as_ref()), "", found)) }
     };
@@ -60,7 +60,7 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
     let (towards, place) = turn(request).unwrap_or((BrowseDirection::Older, ""));
     let page = request.rooms.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
-        span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", the newest first." }
+        span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", newest first." }
         @if let Some(place) = &page.newer { (button(&request.with(&[("newer", place), ("older", "")]), "Newer")) }
         @if let Some(place) = &page.older { (button(&request.with(&[("older", place), ("newer", "")]), "Older")) }
         (button(&request.with(&[("from", "earliest"), ("older", ""), ("newer", "")]), "Read from the start"))
@@ -68,7 +68,7 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
     let rows = rows(request, topic, &page.records).await?;
     Ok(html! {
         @if let Some(failure) = page.failure {
-            (last_row(incomplete(Some(&format!("records are missing: {failure}")))))
+            (last_row(incomplete(Some(&format!("some records could not be read: {failure}")))))
         }
         @for row in &rows { (row) }
         (last_row(end))
@@ -82,7 +82,7 @@ pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Markup> 
     let query = EntryQuery { from: request.number("at")?, newest_first: true, limit: ROWS, filter };
     let page = request.rooms.queues.entries(&entries.stream, query).await?;
     let end = html! {
-        span { @if page.entries.is_empty() { "Nothing found here." } @else { "The newest first." } }
+        span { @if page.entries.is_empty() { "No entries found on this page." } @else { "Newest first." } }
         @if query.from.is_some() { (button(&request.with(&[("at", "")]), "Newest")) }
         @if let Some(next) = page.next { (button(&request.with(&[("at", &next.to_string())]), "Older")) }
     };
@@ -113,7 +113,7 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
         span { (counted(total as u64, "record")) " found. " }
         @if let Some(token) = search.resume_token() {
             @let next = request.with(&[("resume", &token), ("found", &total.to_string())]);
-            progress aria-label="Searched" value=(format!("{:.3}", search.progress())) max="1" {}
+            progress aria-label="Search progress" value=(format!("{:.3}", search.progress())) max="1" {}
             button #more hx-get=(next) hx-trigger=(if is_full { "click" } else { "load, click" }) hx-sync="this:drop"
                 hx-select="#found tbody tr" hx-target="closest tr" hx-swap="outerHTML" {
                 @if is_full { "Find more" } @else { "Searching…" }
@@ -126,7 +126,7 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
 pub fn tail(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
     request.tail("")?;
-    let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. A busy topic is sampled." });
+    let end = last_row(html! { "New records" (scope(request, &topic)) " appear at the top. Busy topics are sampled." });
     let heads = heads(Entries::of(request, &topic).as_ref());
     let body = html! { div.card data-events=(beside(request, "events")) { (table(heads, "", end)) } };
     let controls = html! { button #pause aria-pressed="false" { "Pause" } (controls(request, "records", "Browse")) };

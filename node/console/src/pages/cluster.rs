@@ -68,17 +68,17 @@ pub async fn rafts(request: &Request) -> Result<Page> {
                 }
                 td { (leader(request.rooms.leader(*log).node)) }
                 @if let Some(state) = states.get(log) { (raft(request, state)) }
-                @else { td.faint colspan="4" { "No leader answers." } }
+                @else { td.faint colspan="4" { "No leader is responding." } }
             }
         }
     };
-    let (only, label) = if only_unwell { ("", "Show all") } else { ("unwell", "Only with problems") };
+    let (only, label) = if only_unwell { ("", "Show all") } else { ("unwell", "Show only unhealthy") };
     let controls = html! { (filter(request)) (button(&request.with(&[("only", only), ("page", "")]), label)) };
     let body = html! {
-        (narrowed(request, "node", "Only the partitions with a replica on node"))
+        (narrowed(request, "node", "Showing only partitions with a replica on node"))
         div.card { (listing.table("No Raft groups found.", rows)) }
     };
-    Ok(Page::live("rafts", "Rafts", controls, body))
+    Ok(Page::live("rafts", "Raft groups", controls, body))
 }
 
 fn raft(request: &Request, state: &LogState) -> Markup {
@@ -98,7 +98,7 @@ fn raft(request: &Request, state: &LogState) -> Markup {
 pub fn operations(request: &Request) -> Page {
     let image = request.rooms.image();
     let body = html! {
-        @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run lately." } } }
+        @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run recently." } } }
         @for one in image.operations.values().rev() { (operation(one)) }
     };
     Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body)

@@ -25,7 +25,7 @@ pub fn page(request: &Request) -> Result<Page> {
         None if setting.set => "cluster",
         None => "default",
     };
-    let mut listing = Listing::new(request, "page", ["Config", "=Value", "From", ""]);
+    let mut listing = Listing::new(request, "page", ["Config", "=Value", "Source", ""]);
     let settings = listing.page(settings, |it| [Key::text(&it.key), Key::Unknown, Key::text(source(it)), Key::Unknown]);
 
     let change = |key: &str, node: &str| url("configure-cluster", &[("config", key), ("node", node)]);
@@ -53,7 +53,7 @@ pub fn page(request: &Request) -> Result<Page> {
     };
 
     let body = html! {
-        (narrowed(request, "node", "What holds on node"))
+        (narrowed(request, "node", "Showing the effective configs of node"))
         div.card { (listing.table("No configs found.", rows)) }
         (changes(request))
     };
@@ -63,7 +63,7 @@ pub fn page(request: &Request) -> Result<Page> {
 fn changes(request: &Request) -> Markup {
     let matches = request.filter();
     let changes = request.rooms.cluster.settings_changes().into_iter().filter(|change| matches(&change.key));
-    let mut listing = Listing::new(request, "changes", ["Time", "Of", "Config", "=Before", "=After"]);
+    let mut listing = Listing::new(request, "changes", ["Time", "Resource", "Config", "=Before", "=After"]);
     let changes = listing
         .page(changes, |it| [Key::number(it.at_ms), Key::text(&it.of), Key::text(&it.key), Key::Unknown, Key::Unknown]);
 

@@ -43,17 +43,19 @@ pub fn examples(request: &Request) -> Markup {
         }
         @if let Some(amqp) = nearest(ListenerKind::Amqp) {
             (example("With a RabbitMQ client", "$AMQP", &amqp))
-            p.note { "The user guest works only from the node's own machine. From elsewhere, use a configured user." }
+            p.note {
+                "The user guest can connect only from localhost. On other hosts, use a user that you have created."
+            }
         }
         @if let Some(redis) = nearest(ListenerKind::Redis) {
             (example("With a Redis client", "$REDIS", &redis))
         } @else {
-            p.note { "For clients of Redis Streams, give the nodes the setting listeners.redis." }
+            p.note { "To accept Redis clients, set listeners.redis on the nodes." }
         }
         @if let Some(nats) = nearest(ListenerKind::Nats) {
             (example("With a NATS client", "$NATS", &nats))
         } @else {
-            p.note { "For clients of NATS and JetStream, give the nodes the setting listeners.nats." }
+            p.note { "To accept NATS and JetStream clients, set listeners.nats on the nodes." }
         }
     };
     card("Send your first message", body)

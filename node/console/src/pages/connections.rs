@@ -65,7 +65,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 
     let body = html! {
         (incomplete(all.lacks.as_deref()))
-        (narrowed(request, "node", "Only the connections to node"))
+        (narrowed(request, "node", "Showing only connections to node"))
         (users)
         (card("Open connections", listing.table("No connections found.", rows)))
         @if let Some(quotas) = cluster.quotas(&request.caller).ok().filter(|quotas| !quotas.is_empty()) {
@@ -97,7 +97,7 @@ fn quota_table(request: &Request, quotas: &Quotas) -> Markup {
         all.extend(values.iter().map(|(key, value)| (entity.to_string(), key.name(), *value)));
     }
 
-    let mut listing = Listing::new(request, "quotas", ["For", "Key", "#Value"]);
+    let mut listing = Listing::new(request, "quotas", ["Entity", "Quota", "#Value"]);
     let all = listing.page(all, |(entity, key, value)| [Key::text(entity), Key::text(key), Key::number(*value)]);
     let rows = html! {
         @for (entity, key, value) in all {
@@ -139,8 +139,8 @@ pub async fn one(request: &Request) -> Result<Page> {
         ("since", time(connection.connected_ms)),
         ("bytes in", size(&found, |traffic| traffic.bytes_in)),
         ("bytes out", size(&found, |traffic| traffic.bytes_out)),
-        ("in per second", size(&found, |traffic| traffic.rate_in)),
-        ("out per second", size(&found, |traffic| traffic.rate_out)),
+        ("bytes in per second", size(&found, |traffic| traffic.rate_in)),
+        ("bytes out per second", size(&found, |traffic| traffic.rate_out)),
         ("throttled", throttled(&found)),
     ];
     let properties: Vec<_> = connection.client.clone().into_iter().collect();
@@ -178,7 +178,7 @@ fn channel_table(request: &Request, all: &Channels) -> Markup {
                 (numbers(&[count(channel.number), count(state.unacked)]))
                 td.number {
                     @if state.prefetch > 0 { (count(state.prefetch)) } @else { span.faint { "no limit" } }
-                    @if state.global_prefetch > 0 { ", " (count(state.global_prefetch)) " in all" }
+                    @if state.global_prefetch > 0 { ", " (count(state.global_prefetch)) " per channel" }
                 }
                 (numbers(&[channel.consumers.len(), state.unconfirmed].map(count)))
                 td { (mode(channel)) }

@@ -24,7 +24,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     }
 
     // The lag stands beside the name, where a narrow window shows it.
-    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads", "#Members", "#Waiting", "#In flight", "#Dead"];
+    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads from", "#Members", "#Waiting", "#In flight", "#Dead"];
     let mut listing = Listing::new(request, "page", heads);
     let consumers = listing.page(&consumers, |it| {
         let [records, age] = Key::lag(it.lag());
@@ -38,11 +38,11 @@ pub async fn list(request: &Request) -> Result<Page> {
     let body = html! {
         @if is_part {
             p.notice.plain {
-                "Only " (request.page) ". "
+                "Showing only " (request.page) ". "
                 a href=(url("consumers", &[("topic", request.text("topic"))])) { "Show all kinds" }
             }
         }
-        (narrowed(request, "topic", "Only the topic"))
+        (narrowed(request, "topic", "Showing only topic"))
         (notices(&lacks))
         div.card { (listing.table("No consumers found.", rows)) }
     };

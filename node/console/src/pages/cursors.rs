@@ -40,7 +40,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     shown.extend(counts(&cursor).map(|(label, number)| (label, known(number.map(count)))));
     let body = html! {
         @if cursor.share {
-            p.notice.plain { "One partition of the share group " (link("group", &cursor.name)) "." }
+            p.notice.plain { "This cursor tracks one partition of the share group " (link("group", &cursor.name)) "." }
         } @else if let Some(form) = EntryForm::of(kind) {
             @let stream = url("queue", &[("vhost", &cursor.vhost), ("queue", &cursor.stream)]);
             p.notice.plain {
@@ -52,7 +52,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         @match peeked {
             Some(Ok(peeked)) => { (messages(request, &cursor, &peeked, entries.as_ref(), &found)) }
             Some(Err(error)) => { (problem(&error.to_string())) }
-            None => { p.notice.plain { "You may not read the messages of this cursor." } }
+            None => { p.notice.plain { "You do not have permission to read the messages of this cursor." } }
         }
         div.pair { (consumer_table(request, &consumers)) (settings(&cursor)) }
     };
@@ -74,18 +74,33 @@ fn counts(cursor: &NamedCursorReport) -> [(&'static str, Option<u64>); 4] {
 fn notices(cursor: &NamedCursorReport) -> Markup {
     let figures = cursor.figures.unwrap_or_default();
     let why_waiting = match cursor.share {
-        true => "cannot leave yet. Does the dead-letter topic exist, with errors.deadletterqueue.group.enable=true?",
-        false => "cannot leave yet. Does the dead-letter topic exist?",
+        true => {
+            "cannot be forwarded yet. Check that the dead-letter topic exists and has \
+             errors.deadletterqueue.group.enable=true."
+        }
+        false => "cannot be forwarded yet. Check that the dead-letter topic exists.",
     };
     let all = [
         ("bad", figures.revivable, "dead message", "can be redriven."),
         ("bad", figures.dead_waiting, "dead letter", why_waiting),
-        ("plain", figures.dead_without_record, "dead message", "left the log, and cannot be redriven."),
-        ("warn", figures.pending_without_record, "pending message", "left the log, and cannot be delivered again."),
+        (
+            "plain",
+            figures.dead_without_record,
+            "dead message",
+            "cannot be redriven: the data was deleted from the log.",
+        ),
+        (
+            "warn",
+            figures.pending_without_record,
+            "pending message",
+            "cannot be redelivered: the data was deleted from the log.",
+        ),
     ];
     html! {
         @if let Some(until_ms) = figures.paused_until_ms {
-            p.notice.warn { b { "Paused" } " until " (time(until_ms)) " UTC. A NATS client can resume it sooner." }
+            p.notice.warn {
+                b { "Paused" } " until " (time(until_ms)) " UTC. A NATS client can resume the consumer earlier."
+            }
         }
         @for (tone, number, noun, words) in all {
             @if number > 0 { p class={ "notice " (tone) } { b { (counted(number, noun)) } " " (words) } }
@@ -134,12 +149,12 @@ fn messages(
                         @if record.value.is_some() || record.headers.is_empty() { (nullable(record.value.as_deref())) }
                         @else { @for header in &record.headers { code { (header.name) "=" (header.value) } " " } }
                     }
-                } @else { td.faint colspan="2" { "The record has left the log." } }
+                } @else { td.faint colspan="2" { "The record was deleted from the log." } }
             }
         }
     };
     let body = html! {
-        (table(&[first, "State", "Consumer", "#Deliveries", "Written", last], "No messages wait here.", rows))
+        (table(&[first, "State", "Consumer", "#Deliveries", "Written", last], "No messages to show.", rows))
         p.pager {
             @if request.given("from").is_some() { (button(&request.with(&[("from", "")]), "First")) }
             @if let Some(next) = peeked.get(MESSAGES) {
@@ -151,7 +166,7 @@ fn messages(
 }
 
 fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
-    let mut listing = Listing::new(request, "consumers", ["Consumer", "#Pending", "Last asked"]);
+    let mut listing = Listing::new(request, "consumers", ["Consumer", "#Pending", "Last seen"]);
     let consumers =
         listing.page(consumers, |it| [Key::text(&it.name), Key::number(it.pending), Key::number(it.seen_ms)]);
     let rows = html! {
@@ -169,8 +184,8 @@ fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
 fn settings(cursor: &NamedCursorReport) -> Markup {
     let rules: Vec<(String, String)> = cursor.rules.clone().into_iter().collect();
     let body = html! {
-        @if rules.is_empty() { p.empty { "No rule is set." } } @else { (fields(&rules)) }
+        @if rules.is_empty() { p.empty { "All settings have their default values." } } @else { (fields(&rules)) }
         p.note { "The cursor reads " (link("topic", &cursor.topic)) "-" (cursor.partition) "." }
     };
-    card("Rules", body)
+    card("Settings", body)
 }

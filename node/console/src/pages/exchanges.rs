@@ -37,7 +37,7 @@ pub fn list(request: &Request) -> Page {
         }
     };
     let body = html! {
-        (narrowed(request, "in", "Only the virtual host"))
+        (narrowed(request, "in", "Showing only virtual host"))
         (picture)
         (card("Exchanges", listing.table("No exchanges found.", rows)))
     };

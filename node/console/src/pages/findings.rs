@@ -45,27 +45,27 @@ pub fn list(request: &Request, findings: &[Finding], backlogs: &[Backlog]) -> Ma
             @for alike in &kinds { @if let [one] = alike[..] { (one.row()) } @else { (folded(request, alike)) } }
         }
     };
-    card(if gravest.kind().severity == Severity::Note { "Worth knowing" } else { "Needs attention" }, body)
+    card(if gravest.kind().severity == Severity::Note { "Notes" } else { "Needs attention" }, body)
 }
 
 fn folded(request: &Request, alike: &[Item]) -> Markup {
     let kind = alike[0].kind();
     let (tone, noun) = look(kind);
     let title = match (kind.name, kind.severity) {
-        ("bound_reached", _) => "queues or cursors are at a bound",
-        ("consumer_behind", Severity::Note) => "consumers are behind and have no member",
+        ("bound_reached", _) => "queues or cursors have reached a limit",
+        ("consumer_behind", Severity::Note) => "consumers are behind and have no members",
         ("consumer_behind", _) => "consumers are behind",
         ("consumer_paused", _) => "consumers are paused and behind",
-        ("dead_letters", _) => "queues hold dead letters",
+        ("dead_letters", _) => "queues contain dead letters",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
-        ("long_transaction", _) => "transactions have held readers up for long",
-        ("share_group_blocked", _) => "partitions give a share group nothing",
-        ("unacknowledged", _) => "queues have a message that stays unacknowledged",
+        ("long_transaction", _) => "long-running transactions are blocking consumers",
+        ("share_group_blocked", _) => "partitions cannot deliver records to a share group",
+        ("unacknowledged", _) => "queues have a message that has been unacknowledged for a long time",
         ("unconsumed", _) => "queues have messages and no consumer",
         ("node_down", _) => "nodes are down",
         ("node_unready", _) => "nodes are not ready",
-        (other, _) => &format!("times: {}", other.replace('_', " ")),
+        (other, _) => &format!("findings: {}", other.replace('_', " ")),
     };
 
     let name = format!("{noun}-{}", kind.name);
@@ -128,20 +128,22 @@ fn backlog(backlog: &Backlog) -> Words {
         Backlog::GroupBehind { group, lag, slowest } => Words {
             what: format!("Group {group} is {} and {} behind", counted(lag.records, "record"), duration(lag.ms)),
             advice: match slowest {
-                Some(client) => format!("The slowest consumer is {client}. Check it, or add consumers."),
-                None => "No consumer reads these records. Start one, or delete the group.".to_owned(),
+                Some(client) => format!("The slowest consumer is {client}. Check that consumer, or add consumers."),
+                None => "No consumer is reading these records. Start a consumer, or delete the group.".to_owned(),
             },
             link: button(&url("group", &[("group", group)]), "Show consumers"),
         },
         Backlog::DeadLetters { vhost, queue, messages } => Words {
-            what: format!("Queue {queue} holds {}", counted(*messages, "dead letter")),
-            advice: "See why they died, mend the cause, and redrive them.".to_owned(),
+            what: format!("Queue {queue} contains {}", counted(*messages, "dead letter")),
+            advice: "Check why the messages were dead-lettered, fix the cause, and redrive them.".to_owned(),
             link: to_queue(vhost, queue, "See why"),
         },
         Backlog::Unacknowledged { vhost, queue, held_ms } => Words {
-            what: format!("A message of queue {queue} has been unacknowledged for {}", duration(*held_ms)),
-            advice: "Check the consumer that holds it. The message returns when that consumer disconnects.".to_owned(),
-            link: to_queue(vhost, queue, "Show holder"),
+            what: format!("A message in queue {queue} has been unacknowledged for {}", duration(*held_ms)),
+            advice:
+                "Check the consumer that received the message. The message is requeued when that consumer disconnects."
+                    .to_owned(),
+            link: to_queue(vhost, queue, "Show consumer"),
         },
         Backlog::Unconsumed { vhost, queue, messages } => Words {
             what: format!("Queue {queue} has {} and no consumer", counted(*messages, "message")),
@@ -153,8 +155,8 @@ fn backlog(backlog: &Backlog) -> Words {
             let amount = format!("{} and {}", counted(lag.records, "message"), duration(lag.ms));
             let what = sentence(&format!("{consumer_kind} {consumer}{of_log} is {amount} behind"));
             let advice = match members {
-                0 => "Nobody reads these messages. Start a member, or delete the consumer.",
-                _ => "Check that its members run and acknowledge, or add members.",
+                0 => "No client is reading these messages. Start a client, or delete the consumer.",
+                _ => "Check that the clients are running and acknowledging messages, or add clients.",
             };
             Words {
                 what: what.trim_end_matches('.').to_owned(),
@@ -164,10 +166,10 @@ fn backlog(backlog: &Backlog) -> Words {
         }
         Backlog::ConsumerPaused { consumer, log, lag, until_ms } => Words {
             what: format!(
-                "JetStream consumer {consumer} of {log} is paused, and {} behind",
+                "JetStream consumer {consumer} of {log} is paused and is {} behind",
                 counted(lag.records, "message")
             ),
-            advice: format!("It goes on at {} UTC, or when a NATS client resumes it.", time(*until_ms)),
+            advice: format!("The pause ends at {} UTC, or when a NATS client resumes the consumer.", time(*until_ms)),
             link: button(&consumers::address(consumer, ConsumerKind::JetstreamConsumer, Some(log)), "Show consumer"),
         },
     }

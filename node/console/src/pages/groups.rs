@@ -88,14 +88,14 @@ fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
             tr {
                 td { (link("topic", &row.topic)) "-" (row.partition) }
                 (lag_cells(Lag::of(std::slice::from_ref(row))))
-                td { @if let Some(index) = member(row) { (owner(group, index)) } @else { span.faint { "nobody" } } }
+                td { @if let Some(index) = member(row) { (owner(group, index)) } @else { span.faint { "unassigned" } } }
                 (numbers(&[optional(row.committed.map(count)), known(row.end.map(count))]))
                 @if let (Some(lag), Some(end)) = (row.lag, row.end) {
-                    td { progress aria-label="Lag beside the largest" value=(lag) max=(largest) {} }
+                    td { progress aria-label="Lag relative to the largest lag" value=(lag) max=(largest) {} }
                     td.number {
                         @if lag > 0 { a href=(record_url(&row.topic, row.partition, end - lag)) { "Next record" } }
                     }
-                } @else { td.faint colspan="2" { "The leader does not answer." } }
+                } @else { td.faint colspan="2" { "The leader is not responding." } }
             }
         }
     };
@@ -140,7 +140,7 @@ async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
     };
     html! {
         (incomplete(all.lacks.as_deref()))
-        (card("Partitions", listing.table("The group has fetched from no partition.", rows)))
+        (card("Partitions", listing.table("The group has not fetched from any partition.", rows)))
     }
 }
 

@@ -12,7 +12,8 @@ use crate::text::{bytes, count, duration, known, node_url, nodes, optional};
 use crate::widgets::{badge, button, card, fields, figures, numbers};
 
 pub fn table(request: &Request, nodes: &[NodeReport]) -> Markup {
-    let heads = ["Node", "State", "=Kafka", "Version", "#Leads", "#Disk used", "#Disk free", "#Memory", "#Up", ""];
+    let heads =
+        ["Node", "State", "=Kafka", "Version", "#Leaders", "#Disk used", "#Disk free", "#Memory", "#Uptime", ""];
     let mut listing = Listing::new(request, "nodes", heads);
     let nodes = listing.page(nodes, |node| {
         let state = node.state.as_ref();
@@ -69,10 +70,10 @@ pub async fn one(request: &Request) -> Result<Page> {
         (findings::list(request, &found, &[]))
         (figures(&[
             ("State", duty(&node).to_owned()),
-            ("Leads", count(node.leads)),
+            ("Leaders", count(node.leads)),
             ("Replicas", count(replicas)),
             ("Disk free", size(state.and_then(|state| state.disk_free_bytes))),
-            ("Up", known(state.map(|state| duration(state.uptime_ms)))),
+            ("Uptime", known(state.map(|state| duration(state.uptime_ms)))),
         ]))
         div.pair { (machine(&node)) (membership(request, &node)) }
     };
@@ -88,13 +89,13 @@ pub async fn one(request: &Request) -> Result<Page> {
 }
 
 fn machine(node: &NodeReport) -> Markup {
-    let Some(state) = &node.state else { return card("Machine", html! { p.empty { "The node does not answer." } }) };
+    let Some(state) = &node.state else { return card("Machine", html! { p.empty { "The node is not responding." } }) };
     let rows = [
         ("ready", state.not_ready.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}"))),
         ("version", state.version.clone()),
         ("disk used", size(state.disk_used_bytes)),
         ("disk free", size(state.disk_free_bytes)),
-        ("writes stop below", bytes(state.disk_free_bytes_min)),
+        ("minimum free disk for writes", bytes(state.disk_free_bytes_min)),
         ("memory", format!("{} of {}", size(state.memory_bytes), size(state.memory_total_bytes))),
         ("open files", format!("{} of {}", known(state.files_open.map(count)), count(state.files_max))),
     ];
@@ -123,7 +124,7 @@ fn membership(request: &Request, node: &NodeReport) -> Markup {
     if !node.cut_from.is_empty() {
         rows.push(("cannot reach nodes", nodes(&node.cut_from)));
     }
-    card("In the cluster", fields(&rows))
+    card("Cluster membership", fields(&rows))
 }
 
 fn duty(node: &NodeReport) -> &str {

@@ -41,12 +41,12 @@ async fn strings(request: &Request) -> Markup {
     let state = state.ok();
     let body = html! {
         @if state.is_some_and(|state| state.is_restoring) {
-            p.notice.plain { "No string can be set until a restore has ended." }
+            p.notice.plain { "Redis strings cannot be written until the restore has finished." }
         }
         (fields(&[
             ("keys", known(state.map(|state| count(state.keys)))),
             ("size", known(state.map(|state| bytes(state.bytes)))),
-            ("bound used", known(state.map(|state| format!("{}%", state.percent)))),
+            ("share of limit used", known(state.map(|state| format!("{}%", state.percent)))),
         ]))
     };
     card("Redis strings", body)
@@ -56,8 +56,10 @@ async fn strings(request: &Request) -> Markup {
 fn verdict(all: &ConsumerList) -> Markup {
     let is_known = all.lacks.is_empty() && all.rows.iter().all(|row| row.ephemeral || !row.lag().partial);
     html! {
-        @if is_known { p.notice.good { b { "All is well." } " Every node serves, and no consumer is behind." } }
-        @else { p.notice.plain { "Every node serves. The lag of some consumers is not known." } }
+        @if is_known {
+            p.notice.good { b { "The cluster is healthy." } " All nodes are in service, and no consumer is behind." }
+        }
+        @else { p.notice.plain { "All nodes are in service. The lag of some consumers is unknown." } }
     }
 }
 
@@ -67,9 +69,9 @@ fn backlogs(all: &ConsumerList) -> Markup {
     let rows = html! {
         @for row in lasting().take(LARGEST) { tr { (consumers::cells(row)) (consumers::log_cell(row)) } }
     };
-    let empty = if all.lacks.is_empty() { "There is no group, queue or cursor." } else { "?" };
+    let empty = if all.lacks.is_empty() { "There are no groups, queues or cursors." } else { "?" };
     let body = html! {
-        (table(&["Consumer", "#Lag", "#Behind", "Kind", "Reads"], empty, rows))
+        (table(&["Consumer", "#Lag", "#Behind", "Kind", "Reads from"], empty, rows))
         p.note {
             a href="consumers" { (counted(all.rows.len() as u64, "consumer")) }
             @if behind > 0 { ", " (count(behind)) " of them behind by a minute or more" }

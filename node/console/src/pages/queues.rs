@@ -57,7 +57,7 @@ pub async fn list(request: &Request) -> Result<Page> {
             tr {
                 td {
                     (queue_link(queue))
-                    @if stats(queue).is_none() { " " (badge("bad", "the leader does not answer")) }
+                    @if stats(queue).is_none() { " " (badge("bad", "leader not responding")) }
                 }
                 @for (label, number) in counts(stats(queue)) {
                     @let number = known(number.map(count));
@@ -70,7 +70,7 @@ pub async fn list(request: &Request) -> Result<Page> {
         }
     };
     let body = html! {
-        (narrowed(request, "in", "Only the virtual host"))
+        (narrowed(request, "in", "Showing only virtual host"))
         div.card { (listing.table("No queues found.", rows)) }
         (elsewhere(request, &others))
     };
@@ -124,15 +124,17 @@ pub async fn one(request: &Request) -> Result<Page> {
     };
 
     let body = html! {
-        @if queue.is_stream_in_name_only() { p.notice.plain { "This is no stream: " (STREAM_IN_NAME_ONLY) "." } }
+        @if queue.is_stream_in_name_only() {
+            p.notice.plain { "This queue is not a stream: " (STREAM_IN_NAME_ONLY) "." }
+        }
         (dead_letters)
         (held)
         (figures(&counts(report.stats.as_ref()).map(|(label, number)| (label, known(number.map(count))))))
         @match &cursor {
             Ok(cursor) => {
-                (card("Cursor", strip(request, cursor)))
+                (card("Message states", strip(request, cursor)))
                 @if permit.is_some() { (messages(request, &report.topic, cursor, &consumers)) }
-                @else { p.notice.plain { "You may not read the messages of this queue." } }
+                @else { p.notice.plain { "You do not have permission to read the messages of this queue." } }
             }
             Err(error) => { (problem(&error.to_string())) }
         }
@@ -165,7 +167,9 @@ async fn stream(request: &Request, queue: &Queue) -> Page {
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
     let body = html! {
         (figures(&[("Retained", figure(|stats| stats.counts.ready)), ("Consumers", figure(|stats| stats.counts.consumers))]))
-        p.notice.plain { "This is a RabbitMQ stream: each consumer reads from its own offset, and deletes nothing." }
+        p.notice.plain {
+            "This is a RabbitMQ stream: each consumer reads from its own offset, and reading does not delete messages."
+        }
         (charts)
         (consumer_table(request, None, &consumers))
         div.pair { (sources(request, queue)) (settings(&report)) }
@@ -219,7 +223,9 @@ fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers:
                 td.number { a href=(record_url(topic, 0, peeked.offset)) { (peeked.offset) } }
                 td { (badge(state, state)) }
                 td.notes {
-                    @if let Some(it) = consumers.iter().find(|it| Some(it.key) == *holder) { p { "held by " (it.tag) } }
+                    @if let Some(it) = consumers.iter().find(|it| Some(it.key) == *holder) {
+                        p { "delivered to " (it.tag) }
+                    }
                     @if let (PeekState::Delayed, Some(at)) = (peeked.state, peeked.not_before) { p { "due " (time(at)) } }
                     @if let Some(at) = peeked.expires_at { p { "expires " (time(at)) } }
                     @if let Some(last) = record.as_ref().and_then(|it| it.death.as_ref()) { p.slow { (death(last)) } }
@@ -228,12 +234,12 @@ fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers:
                 @if let Some(record) = record {
                     td.time { (time(record.timestamp_ms)) }
                     td.value { (nullable(record.value.as_deref())) }
-                } @else { td.faint colspan="2" { "Open the offset to read this message." } }
+                } @else { td.faint colspan="2" { "Click the offset to read this message." } }
             }
         }
     };
     let body = html! {
-        (table(&["#Offset", "State", "", "#Failures", "Published", "Body"], "No messages wait here.", rows))
+        (table(&["#Offset", "State", "", "#Failures", "Published", "Body"], "No messages to show.", rows))
         p.pager {
             @if request.given("from").is_some() { (button(&request.with(&[("from", "")]), "First")) }
             @if let Some(next) = cursor.messages.get(MESSAGES) {
@@ -246,7 +252,7 @@ fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers:
 
 fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers: &[QueueConsumer]) -> Markup {
     let held = |key| cursor?.held_by(key);
-    let mut listing = Listing::new(request, "consumers", ["Tag", "Client", "#Holds"]);
+    let mut listing = Listing::new(request, "consumers", ["Tag", "Client", "#Unacknowledged"]);
     let consumers = listing.page(consumers, |it| [Key::text(&it.tag), Key::text(&it.client), Key::known(held(it.key))]);
     let rows = html! {
         @for QueueConsumer { key, tag, client, connection } in consumers {
@@ -268,13 +274,13 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
         }
     };
     let body = html! {
-        (table(&["Reason", "#Messages"], "No deaths are known.", rows))
-        @for target in targets { p.note { "Dead letters went to " (queue_link(target)) "." } }
+        (table(&["Reason", "#Messages"], "No dead messages have been recorded.", rows))
+        @for target in targets { p.note { "Dead letters were sent to " (queue_link(target)) "." } }
         @if request.rooms.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
     };
-    card("Deaths", body)
+    card("Dead messages", body)
 }
 
 pub fn sources(request: &Request, queue: &Queue) -> Markup {
@@ -284,7 +290,7 @@ pub fn sources(request: &Request, queue: &Queue) -> Markup {
     let all: Vec<_> = vhost.flat_map(|vhost| vhost.bindings_to(&destination)).map(|binding| &**binding).collect();
     let (shown, pager) = paged(request, "bindings", all.len());
     let body = html! {
-        @if all.is_empty() { p.empty { "Only the default exchange leads here." } }
+        @if all.is_empty() { p.empty { "The queue is bound only to the default exchange." } }
         (bindings(request, &queue.vhost, &all[shown], true))
         (pager)
     };

@@ -58,11 +58,13 @@ pub async fn page(request: &Request) -> Result<Page> {
     let body = html! {
         (uncommitted(transaction))
         (own_view)
-        @if let Some(last) = &record.death { p.notice.warn { b { "This message has died: " } (death(last)) "." } }
+        @if let Some(last) = &record.death {
+            p.notice.warn { b { "This message was dead-lettered: " } (death(last)) "." }
+        }
         @if let Err(error) = &value { (incomplete(Some(&format!("the body is shown as text only: {error}")))) }
         @if has_body { (body_card(&topic, &record, value.as_deref().ok(), request.text("view"))) }
         @if let Some(deaths) = deaths { (death_table(request, queue.map(|queue| &*queue.vhost), &deaths)) }
-        div.pair { (card("As Kafka sees it", fields(&kafka))) (card("As AMQP sees it", fields(&amqp))) }
+        div.pair { (card("Kafka view", fields(&kafka))) (card("AMQP view", fields(&amqp))) }
     };
 
     let partition = record.partition.to_string();
@@ -121,7 +123,7 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
             return Err(failure.into());
         }
         offset =
-            found.records.pop().ok_or_else(|| Failure::missing("further record beside offset", place))?.view.offset;
+            found.records.pop().ok_or_else(|| Failure::missing("further record next to offset", place))?.view.offset;
     }
 
     let record = request.rooms.log.record(topic, partition, offset).await?;
@@ -130,8 +132,10 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
 
 fn uncommitted(transaction: Option<Uncommitted>) -> Markup {
     let (state, effect) = match transaction {
-        Some(Uncommitted::Open) => ("open", "Readers of committed records wait for its end."),
-        Some(Uncommitted::Aborted) => ("aborted", "Only Kafka's consumers with read_uncommitted get the record."),
+        Some(Uncommitted::Open) => {
+            ("open", "Consumers that read only committed records wait until the transaction ends.")
+        }
+        Some(Uncommitted::Aborted) => ("aborted", "Only Kafka consumers with read_uncommitted receive the record."),
         None => return html! {},
     };
     html! { p.notice.warn { b { "This record's transaction is " (state) "." } " " (effect) } }
@@ -140,20 +144,20 @@ fn uncommitted(transaction: Option<Uncommitted>) -> Markup {
 fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
     let Some(entry) = entry else {
         return html! {
-            p.notice.warn { b { "This entry is deleted." } " Only Kafka's clients can still read its record." }
+            p.notice.warn { b { "This entry is deleted." } " Only Kafka clients can still read its record." }
         };
     };
     let (title, id, subject, field) = match form {
-        EntryForm::Redis => ("As Redis sees it", "id", "", "field"),
-        EntryForm::JetStream => ("As NATS sees it", "sequence", "subject", "header"),
-        EntryForm::Bucket => ("As NATS sees it", "revision", "key", "header"),
+        EntryForm::Redis => ("Redis view", "id", "", "field"),
+        EntryForm::JetStream => ("NATS view", "sequence", "subject", "header"),
+        EntryForm::Bucket => ("NATS view", "revision", "key", "header"),
     };
     let mut all = vec![(id.to_owned(), entry.id.clone())];
     all.extend(entry.subject.clone().map(|text| (subject.to_owned(), text)));
     all.extend(entry.operation.clone().map(|text| ("operation".to_owned(), text)));
     all.extend(entry.fields.iter().map(|it| (format!("{field} {}", it.name), it.value.clone())));
     if entry.more_fields > 0 {
-        all.push((format!("further {field}s"), count(entry.more_fields)));
+        all.push((format!("{field}s not shown"), count(entry.more_fields)));
     }
     card(title, fields(&all))
 }
@@ -185,7 +189,7 @@ fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, wanted: &
         }
         pre.hex[view == "Hex"] { code { (content) } }
         @if record.value_bytes > most as u64 {
-            p.note { "These are the first " (bytes(most as u64)) ". The download has all." }
+            p.note { "Showing the first " (bytes(most as u64)) ". Click Download to get the whole body." }
         }
     };
     card(&title, body)
@@ -228,5 +232,8 @@ fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Mark
             }
         }
     };
-    card("Deaths", table(&["Queue", "Reason", "#Times", "First", "Exchange", "Routing keys"], "", rows))
+    card(
+        "Dead-letter history",
+        table(&["Queue", "Reason", "#Count", "First occurrence", "Exchange", "Routing keys"], "", rows),
+    )
 }

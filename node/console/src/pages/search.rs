@@ -65,7 +65,7 @@ impl Search {
 pub async fn page(request: &Request) -> Result<Page> {
     let wanted = request.text("find").trim();
     if wanted.is_empty() {
-        let body = html! { div.card { p.empty { "Type a name, or a part of one, into the search box." } } };
+        let body = html! { div.card { p.empty { "Type a name or part of a name into the search box." } } };
         return Ok(Page::still("search", "Search", html! {}, body));
     }
     let rooms = &request.rooms;
@@ -92,7 +92,7 @@ pub async fn page(request: &Request) -> Result<Page> {
 
     // The shortest names are nearest to what was typed.
     search.found.sort_by_key(|found| found.name.len());
-    let mut listing = Listing::new(request, "page", ["Name", "Kind", "In"]);
+    let mut listing = Listing::new(request, "page", ["Name", "Kind", "Location"]);
     let shown = listing.page(search.found, |it| [Key::text(&it.name), Key::text(&it.kind), Key::text(&it.within)]);
     let rows = html! {
         @for found in shown {
@@ -106,7 +106,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let body = html! {
         (incomplete(groups.lacks.as_deref()))
         (incomplete(cursors.lacks.as_deref()))
-        div.card { (listing.table("No name contains this text.", rows)) }
+        div.card { (listing.table("No matching names found.", rows)) }
     };
-    Ok(Page::still("search", &format!("Names with “{wanted}”"), html! {}, body))
+    Ok(Page::still("search", &format!("Search results for “{wanted}”"), html! {}, body))
 }

@@ -57,7 +57,7 @@ pub async fn list(request: &Request, page: &'static str, title: &str) -> Result<
         }
     };
     let body = html! {
-        (narrowed(request, "in", "Only the virtual host"))
+        (narrowed(request, "in", "Showing only virtual host"))
         div.card { (listing.table(&format!("No {page} found."), rows)) }
     };
     Ok(Page::live(page, title, filter(request), body))
@@ -115,7 +115,7 @@ async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Resu
 
 async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Markup {
     let Some(entries) = Entries::of(request, topic) else {
-        return html! { p.notice.plain { "You may not read what is stored here." } };
+        return html! { p.notice.plain { "You do not have permission to read this data." } };
     };
     let (title, label) = match form {
         EntryForm::Redis => ("Entries", None),
@@ -129,7 +129,7 @@ async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Markup {
             form #subject .search action="queue" hx-morph-skip {
                 input type="hidden" name="vhost" value=(request.vhost());
                 input type="hidden" name="queue" value=(request.text("queue"));
-                label { (label) input name="filter" value=(request.text("filter")) placeholder="with * or >"; }
+                label { (label) input name="filter" value=(request.text("filter")) placeholder="wildcards: * and >"; }
                 button { "Show" }
             }
         }
@@ -138,7 +138,7 @@ async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Markup {
             Err(failure) => { (problem(&failure.message)) }
         }
     };
-    html! { (narrowed(request, "filter", "Only")) (card(title, body)) }
+    html! { (narrowed(request, "filter", "Filtered by")) (card(title, body)) }
 }
 
 /// Redis' groups, or JetStream's consumers. The page of each has its pending entries.

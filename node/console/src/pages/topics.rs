@@ -119,8 +119,11 @@ pub async fn one(request: &Request) -> Result<Page> {
             tr { (consumers::cells(reader)) (numbers(&[optional(partition(reader).map(count))])) }
         }
     };
-    let empty =
-        if all.lacks.is_empty() { "No group, cursor or queue reads this topic." } else { "No reader is known." };
+    let empty = if all.lacks.is_empty() {
+        "No group, cursor or queue reads this topic."
+    } else {
+        "No consumers found, but the list is incomplete."
+    };
     let body = html! {
         (consumers::notices(&all.lacks))
         (held)
@@ -145,7 +148,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
     let body = html! {
         @if let Some(queue) = stream {
-            p.notice.plain { "This topic holds the " (queue.kind().to_string()) " " (queue_link(queue)) "." }
+            p.notice.plain { "This topic stores the " (queue.kind().to_string()) " " (queue_link(queue)) "." }
         }
         (body)
     };

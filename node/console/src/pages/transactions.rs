@@ -15,8 +15,8 @@ use crate::widgets::{badge, button, card, filter, incomplete, numbers, partition
 
 pub async fn list(request: &Request) -> Result<Page> {
     let (which, switch) = match request.given("all") {
-        Some(_) => (TransactionFilter::All, button(&request.with(&[("all", "")]), "Only unfinished")),
-        None => (TransactionFilter::Unfinished, button(&request.with(&[("all", "1")]), "All ids")),
+        Some(_) => (TransactionFilter::All, button(&request.with(&[("all", "")]), "Show only unfinished")),
+        None => (TransactionFilter::Unfinished, button(&request.with(&[("all", "1")]), "Show all")),
     };
     let (mut transactions, mut held) =
         tokio::join!(request.rooms.groups.transactions(which), request.rooms.monitor.held_partitions(None));
@@ -27,7 +27,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     let body = html! {
         (incomplete(transactions.lacks.as_deref().or(held.lacks.as_deref())))
         (card("Transactions", transaction_table(request, &transactions.rows)))
-        (card("Where readers wait", held_table(request, &held.rows)))
+        (card("Partitions blocked by open transactions", held_table(request, &held.rows)))
     };
     Ok(Page::live("transactions", "Transactions", html! { (filter(request)) (switch) }, body))
 }
@@ -61,7 +61,7 @@ fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> M
 }
 
 fn held_table(request: &Request, held: &[HeldPartition]) -> Markup {
-    let heads = ["Partition", "Oldest transaction", "#Age", "#At offset", "#Records", "#Open"];
+    let heads = ["Partition", "Oldest transaction", "#Age", "#Last stable offset", "#Records", "#Open"];
     let mut listing = Listing::new(request, "held", heads);
     let held = listing.page(held, |it| {
         [

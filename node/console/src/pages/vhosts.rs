@@ -78,8 +78,8 @@ pub fn policies(request: &Request) -> Page {
     };
 
     let body = html! {
-        (narrowed(request, "in", "Only the virtual host"))
-        div.card { (listing.table("No policies found. A policy configures all queues whose names match.", rows)) }
+        (narrowed(request, "in", "Showing only virtual host"))
+        div.card { (listing.table("No policies found. A policy configures all queues that match its pattern.", rows)) }
     };
     let create = button(&url("set-policy", &[("vhost", request.text("in"))]), "Create policy");
     Page::live("policies", "Policies", html! { (filter(request)) (create) }, body)

@@ -90,7 +90,9 @@ impl Document {
         let Keys(keys) = read_within(uploaded_file(body).unwrap_or(body), json::DEFINITIONS_BYTES_MAX)?;
         let rows = keys.values().filter_map(Value::as_array).flatten();
         if keys.len() + rows.clone().count() > ROWS_MAX {
-            return Err(ApiError::bad_request(format!("The document has over {ROWS_MAX} rows: send them in parts.")));
+            return Err(ApiError::bad_request(format!(
+                "The document has more than {ROWS_MAX} entries: split it into several imports."
+            )));
         }
 
         let named: BTreeSet<&str> = rows.filter_map(|row| row["vhost"].as_str()).collect();
@@ -101,7 +103,9 @@ impl Document {
         let vhost = target.clone().or(origin.clone()).unwrap_or_else(|| DEFAULT_VHOST.to_owned());
         // Each row gets a copy of this name.
         if vhost.len() > NAME_BYTES_MAX {
-            return Err(ApiError::bad_request(format!("The name of a virtual host may have {NAME_BYTES_MAX} bytes.")));
+            return Err(ApiError::bad_request(format!(
+                "A virtual host name must be at most {NAME_BYTES_MAX} bytes long."
+            )));
         }
         let mut document = Self { vhost: vhost.clone(), is_moved, ..Self::default() };
 
@@ -120,7 +124,7 @@ impl Document {
             let is_near = |known| number < HINTS_MAX && strsim::damerau_levenshtein(known, &format!("{key:.40}")) <= 2;
             let meant = LISTS.iter().find(|(known, _)| is_near(known));
             let hint = meant.map(|(known, _)| format!("; did you mean '{known}'?")).unwrap_or_default();
-            document.leave_out_key(key, format!("definitions have no such key{hint}"));
+            document.leave_out_key(key, format!("unknown top-level key{hint}"));
         }
         Ok(document)
     }
@@ -162,7 +166,7 @@ impl Document {
             self.rows.push(Row { label, wanted });
         }
         for (field, count) in unknown {
-            let reason = format!("the field is not known, and is ignored in {count} of the {key}");
+            let reason = format!("unknown field, ignored in {count} of the {key}");
             self.leave_out_key(&format!("{key}[].{field}"), reason);
         }
     }
@@ -178,7 +182,7 @@ impl Document {
     fn user(&mut self, fields: &mut Fields) -> Result<users::Wanted, TopologyError> {
         let name = fields.required("name")?;
         if name == "guest" {
-            return Err(invalid("guest is never taken over: its password is known to everybody"));
+            return Err(invalid("the user guest is never imported, because its default password is well known"));
         }
         self.add_limits(&name, QuotaEntity::of_user(&name), fields.take("limits"));
         users::Wanted::read(name, fields)
@@ -201,7 +205,7 @@ impl Document {
             Kind::Binding => fields.binding(vhost).map(Declaration::Binding),
             _ => Err(invalid(match fields.text("component")?.or(fields.text("name")?).as_deref() {
                 Some("operator_policy") => absent::OPERATOR_POLICIES,
-                Some("cluster_name" | "cluster_tags") => "a cluster has an id, and no name or tags",
+                Some("cluster_name" | "cluster_tags") => "cluster names and cluster tags are not supported",
                 _ => absent::PARAMETERS,
             })),
         }
@@ -213,7 +217,7 @@ impl Document {
         for flag in ["tracing", "protected_from_deletion"] {
             if fields.flag(flag, false)? {
                 let label = Label { kind: Kind::Key, name: flag.to_owned(), vhost: name.clone() };
-                self.report.leave_out(label, "a virtual host has no such switch");
+                self.report.leave_out(label, "this virtual host setting is not supported");
             }
         }
         Ok(Declaration::Vhost { name, metadata: fields.vhost_metadata()?.filter(|_| !self.is_moved) })
@@ -261,7 +265,7 @@ fn stream(vhost: String, fields: &mut Fields) -> Result<StreamDeclaration, Topol
 
 fn subjects_exchange(vhost: String, fields: &mut Fields) -> Result<Declaration, TopologyError> {
     if fields.required("name")? != SUBJECTS_EXCHANGE {
-        return Err(invalid(format!("{OWN_EXCHANGES} takes only {SUBJECTS_EXCHANGE}")));
+        return Err(invalid(format!("{OWN_EXCHANGES} can contain only the exchange {SUBJECTS_EXCHANGE}")));
     }
     Ok(Declaration::SubjectsExchange(vhost))
 }
@@ -324,7 +328,7 @@ impl<'de> Visitor<'de> for Keys {
     fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
         while let Some(key) = entries.next_key::<String>()? {
             if self.0.contains_key(&key) {
-                return Err(A::Error::custom(format!("the key '{key}' comes a second time")));
+                return Err(A::Error::custom(format!("duplicate key '{key}'")));
             }
             self.0.insert(key, entries.next_value()?);
         }

@@ -156,13 +156,14 @@ impl Report {
     /// rabbitmqadmin shows no report, and refers its user to the server's log.
     pub fn log(&self) {
         for row in self.left_out.iter().take(SPELLED_OUT_MAX) {
-            tracing::warn!(row = row.to_string(), "a definition is left out");
+            tracing::warn!(row = row.to_string(), "skipped a definition during the import");
         }
         for Label { name, vhost, .. } in self.delivery_limited.iter().take(SPELLED_OUT_MAX) {
             tracing::warn!(
                 queue = name,
                 vhost,
-                "a queue without a type gets a policy's delivery limit; one declared classic would not"
+                "a policy's delivery limit applies to this queue because the queue has no type; the limit does \
+                 not apply to queues declared as classic"
             );
         }
         if let Some(first) = self.not_streams.first() {
@@ -170,7 +171,7 @@ impl Report {
         }
         let made: usize = self.made.values().sum();
         let found = self.taken.values().sum::<usize>() - made;
-        tracing::info!(made, found, left_out = self.left_out_count, "the import of definitions has ended");
+        tracing::info!(made, found, left_out = self.left_out_count, "the definitions import has ended");
     }
 
     /// The report with the two fields of an error.
@@ -185,7 +186,8 @@ impl Report {
 impl IntoResponse for Report {
     fn into_response(self) -> Response {
         if !matches!(self.state, Stage::Done | Stage::DryRun) {
-            let reason = format!("The import stopped with {} rows to go: send the document again.", self.remaining);
+            let reason =
+                format!("The import stopped with {} entries remaining: send the document again.", self.remaining);
             return self.failed(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
         }
         // A set-up script that sends only its users, with their limits, goes on.
