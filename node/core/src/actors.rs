@@ -118,7 +118,7 @@ async fn forward_images(mut image: watch::Receiver<Arc<Image>>, root: ActorRef<r
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("its raft ended: {0}")]
+#[error("the Raft group stopped: {0}")]
 struct RaftEnded(String);
 
 /// Fails if the Raft group has ended by itself (a panic), so that actor and group restart together. A restart would not

@@ -238,9 +238,14 @@ impl Base {
                     least,
                     full,
                     advice = advice(),
-                    "appends are refused while the disk is full"
+                    "writes are rejected while the disk is full"
                 ),
-                false => tracing::info!(free_bytes = free, least, full, "the disk has space for appends again"),
+                false => tracing::info!(
+                    free_bytes = free,
+                    least,
+                    full,
+                    "the disk has enough free space again; writes are accepted"
+                ),
             }
         }
     }

@@ -53,11 +53,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum NotRebalanced {
     #[error("there is no such group")]
     Unknown,
-    #[error("the group has no members to share its partitions among")]
+    #[error("the group has no members, so there is nothing to rebalance")]
     Empty,
-    #[error("the group was not made to rebalance: {0}")]
+    #[error("failed to start a rebalance of the group: {0}")]
     Refused(Code),
-    #[error("the group was not made to rebalance: {0}")]
+    #[error("failed to start a rebalance of the group: {0}")]
     Coordinator(#[from] AskError),
 }
 
@@ -149,7 +149,7 @@ impl Groups {
         let topics = vec![NewTopic::named(CONSUMER_OFFSETS, random_topic_id())];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
         if let Err(error) = self.0.cluster.control(Permit::node(create)).await {
-            tracing::info!(%error, "the coordinator shards are not made yet");
+            tracing::info!(%error, "cannot create the internal topic {CONSUMER_OFFSETS} yet");
         }
     }
 

@@ -45,12 +45,15 @@ pub enum ShareError {
     #[error("topic {0} is internal, so no share group can read it")]
     InternalTopic(String),
     /// None of the partition's acknowledgements has taken effect.
-    #[error("the member does not hold one of these records, or its group does not allow renewing")]
+    #[error("at least one of these records is not acquired by this member, or the group does not allow lock renewal")]
     NotHeld,
     /// Also `GroupIdNotFound` and `NonEmptyGroup`.
     #[error(transparent)]
     Group(#[from] ShareGroupError),
-    #[error("a Redis group or a JetStream consumer has the share group's name in this log: use another group id")]
+    #[error(
+        "a Redis consumer group or a JetStream consumer on this topic already has the share group's name: use \
+         another group id"
+    )]
     NameTaken,
     #[error("the share group has no offsets in this topic")]
     NoOffsets,

@@ -67,7 +67,7 @@ impl Actor for Controller {
         if state.group.status_now().leads()
             && let Err(error) = recruit(&state.group, &self.context.router).await
         {
-            tracing::info!(%error, "the controller's members did not change");
+            tracing::info!(%error, "failed to change the controller membership");
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ async fn recruit(group: &raft::Group, router: &Router) -> Result<(), raft::Error
     let goal = goal(&image, &group.status_now(), is_fit);
     let step = group.plan(&goal, |node| router.is_alive(node))?;
     if !matches!(step, Step::Done | Step::Wait(_)) {
-        tracing::info!(?step, "the controller's members change");
+        tracing::info!(?step, "changing the controller membership");
     }
     group.take(step).await
 }

@@ -192,7 +192,7 @@ impl Actor for Partition {
             Message::TaskFailed(panicked) => return Err(panicked.into()),
             Message::Panic => panic!("a partition was told to fail"),
             Message::Destroy => {
-                self.leave(state, "the replica was taken away from this node");
+                self.leave(state, "the replica was removed from this node");
                 let raft = state.local.raft();
                 self.context.groups.destroy(raft.id(), raft.replica()).await?;
                 myself.stop(Some(super::DESTROYED.to_owned()));
@@ -255,7 +255,7 @@ impl Partition {
                 self.context.router.quarantine(group, reason.clone());
             }
             self.context.router.failed_to_open(group, error.to_string());
-            tracing::error!(group = group.0, %topic, %index, %error, "a replica cannot be opened");
+            tracing::error!(group = group.0, %topic, %index, %error, "failed to open a replica");
         })
     }
 

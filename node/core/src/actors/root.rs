@@ -121,12 +121,12 @@ impl Actor for Root {
             }
             Message::Restart(GroupId::CONTROLLER) => {
                 if let Err(error) = self.start_controller(&myself, state).await {
-                    tracing::error!(%error, "the controller's replica cannot be opened");
+                    tracing::error!(%error, "failed to open the controller replica");
                     self.restart_later(&myself, GroupId::CONTROLLER, state);
                 }
             }
             Message::Restart(group) => self.start_partition(&myself, group, state),
-            Message::NotStarted(id) => self.ended(&myself, id, "it failed while it started", state),
+            Message::NotStarted(id) => self.ended(&myself, id, "the actor failed during startup", state),
             Message::Panic(group) => {
                 if let Some(actor) = state.partitions.get(&group).and_then(|child| child.actor.as_ref()) {
                     let _stopping = actor.cast(PartitionMessage::Panic);
@@ -235,7 +235,7 @@ impl Root {
         let over = |(group, replica): (&GroupId, &ReplicaId)| is_over(*group, *replica).then_some((*group, *replica));
         for (group, replica) in state.strays.iter().filter_map(over).collect::<Vec<_>>() {
             state.strays.remove(&group);
-            tracing::info!(group = group.0, %replica, "removing what is left of a replica that was taken away");
+            tracing::info!(group = group.0, %replica, "deleting the remaining data of a removed replica");
             let groups = self.context.groups.clone();
             let destroying = async move { destroy(&groups, group, replica).await };
             tokio::spawn(self.context.tasks.finite("replica removal", destroying));
@@ -267,7 +267,7 @@ impl Root {
                 child.started = Instant::now();
             }
             Err(error) => {
-                tracing::error!(group = group.0, %error, "a partition actor cannot be started");
+                tracing::error!(group = group.0, %error, "failed to start a partition actor");
                 self.restart_later(myself, group, state);
             }
         }
@@ -293,7 +293,7 @@ impl Root {
         }
         let placement = state.partitions.get(&group).map(|child| &child.assignment.placement);
         let partition = placement.map(|placement| format!("{}-{}", placement.topic, placement.index));
-        tracing::error!(group = group.0, partition, reason, "an actor failed and starts again");
+        tracing::error!(group = group.0, partition, reason, "an actor failed and will be restarted");
         self.restart_later(myself, group, state);
     }
 
@@ -317,6 +317,6 @@ impl Root {
 
 async fn destroy(groups: &raft::RaftGroups, group: GroupId, replica: ReplicaId) {
     if let Err(error) = groups.destroy(group, replica).await {
-        tracing::error!(group = group.0, %replica, %error, "what a replica left on disk stays there");
+        tracing::error!(group = group.0, %replica, %error, "failed to delete the data of a removed replica from disk");
     }
 }

@@ -28,12 +28,18 @@ impl Base {
         let largest = if topics.is_empty() { "unknown".to_owned() } else { Vec::from_iter(named).join(", ") };
 
         let reclaims = match image.broker_value(RECLAIM_HISTORY, Some(node)) {
-            "true" => format!("{RECLAIM_HISTORY} is true, but spares streams and topics with a retention or a group"),
-            _ => format!("`flotilla cluster config set {RECLAIM_HISTORY}=true` does that when a disk fills"),
+            "true" => format!(
+                "{RECLAIM_HISTORY} is true, but does not apply to streams, or to topics that have a retention \
+                 setting or a consumer group"
+            ),
+            _ => format!(
+                "`flotilla cluster config set {RECLAIM_HISTORY}=true` deletes them automatically when a disk is \
+                 nearly full"
+            ),
         };
         format!(
-            "Its largest topics are {largest}. Add space, shorten retention or delete topics. \
-             `flotilla queue trim NAME` deletes the settled messages of a queue; {reclaims}."
+            "The largest topics on the node are {largest}. Add disk space, shorten retention or delete topics. \
+             `flotilla queue trim NAME` deletes the already consumed messages of a queue; {reclaims}."
         )
     }
 }

@@ -23,19 +23,19 @@ pub enum AskError {
     #[error("node {0} cannot be reached")]
     Unreachable(NodeId),
     /// Nothing was sent, because the node would end the connection on a question that it does not know.
-    #[error("node {0} runs an older version, and can answer this once it is upgraded")]
+    #[error("node {0} runs an older version that does not support this request; upgrade the node")]
     OlderBuild(NodeId),
     /// A request that only reads ran out of time or lost its connection.
-    #[error("node {0} does not answer")]
+    #[error("node {0} did not respond")]
     NoAnswer(NodeId),
     /// A request that changes something ran out of time or lost its connection.
-    #[error("node {0} does not answer, and may still make the change")]
+    #[error("node {0} did not respond; the change may still be applied")]
     OutcomeUnknown(NodeId),
     /// The node answered with an error, such as [`RemoteError::NotLeader`].
     #[error(transparent)]
     Refused(#[from] RemoteError),
     /// The answer cannot be decoded, or belongs to another question.
-    #[error("node {0} gave an unexpected answer")]
+    #[error("node {0} sent an unexpected response")]
     Unexpected(NodeId),
 }
 
@@ -74,7 +74,7 @@ impl Base {
                 Ok(response) => drop(responses.insert(node, response)),
                 // An upgrade in progress is no fault, and open consoles would repeat the line every few seconds.
                 Err(AskError::OlderBuild(_)) => {}
-                Err(error) => tracing::info!(%node, %error, ?request, "a node does not answer"),
+                Err(error) => tracing::info!(%node, %error, ?request, "a request to another node failed"),
             }
         }
         responses

@@ -14,7 +14,7 @@ pub struct Leader {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
     /// Ask `leader` instead.
-    #[error("this node does not lead the partition")]
+    #[error("this node is not the leader of the partition")]
     NotLeader {
         /// The leader to go to.
         leader: Leader,
@@ -29,7 +29,7 @@ pub enum Error {
         leader: Leader,
     },
     /// The client's leader epoch is newer than this node's (KIP-320).
-    #[error("leader epoch is not known here yet")]
+    #[error("the leader epoch in the request is newer than this node's leader epoch")]
     UnknownEpoch,
     /// The offset lies outside log start ..= high watermark.
     #[error("offset out of range")]
@@ -46,7 +46,7 @@ pub enum Error {
     #[error("timed out")]
     Timeout,
     /// Over a bound (memory, rate); nothing was done, ask again later.
-    #[error("too busy")]
+    #[error("the node is too busy; try again later")]
     Busy,
     /// The machine refused the batch.
     #[error(transparent)]

@@ -17,13 +17,13 @@ impl Pattern {
     /// The text is no regular expression, is longer than `bytes_max`, or has a look-around that is not in `FORMS`.
     pub fn new(text: &str, bytes_max: usize) -> Result<Self, String> {
         if text.len() > bytes_max {
-            return Err(format!("a pattern may have {bytes_max} bytes"));
+            return Err(format!("a pattern must be at most {bytes_max} bytes long"));
         }
         match compile(text) {
             Ok(plain) => Ok(Self(vec![(plain, true)])),
             Err(_) if LOOK_AROUNDS.iter().any(|opening| text.contains(opening)) => Self::nowhere(text)
                 .or_else(|| Self::anchored(text))
-                .ok_or_else(|| format!("Flotilla takes a look-around only in the forms {FORMS}")),
+                .ok_or_else(|| format!("look-around is supported only in the forms {FORMS}")),
             Err(error) => Err(error.to_string()),
         }
     }

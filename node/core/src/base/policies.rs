@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use super::pattern::Pattern;
 
 /// What an operator is told about a stream of [`Policies::sparing`].
-pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, and keeps other policies from \
-    it; for a limit, set a policy of higher priority with `--apply-to streams`";
+pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, but still overrides other \
+     matching policies; to limit the stream, set a policy of higher priority with `--apply-to streams`";
 /// The log of one process names so many such streams. `flotilla policy ls` counts them all.
 const WARNINGS_MAX: usize = 100;
 

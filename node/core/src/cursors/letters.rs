@@ -65,7 +65,11 @@ impl Cursors {
             if self.is_gone(handle, outbox.number(), target) {
                 let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
                 if letters > 0 {
-                    tracing::warn!(queue = handle.queue.name, letters, "dead letters are dropped with their target");
+                    tracing::warn!(
+                        queue = handle.queue.name,
+                        letters,
+                        "dropping dead letters because their target queue or topic no longer exists"
+                    );
                 }
                 round.commands.push(Command::ForgetTarget(target));
                 continue;
@@ -114,7 +118,7 @@ impl Cursors {
             tracing::warn!(
                 queue = handle.queue.name,
                 offset = first.offset,
-                "a dead message is not in the log any more"
+                "cannot dead-letter a message because it is no longer in the log"
             );
             round.commands.push(Command::Sent { target, through: first.number });
             return;

@@ -44,7 +44,7 @@ pub enum PublishError {
     #[error("the message is not confirmed: {0}")]
     Unavailable(String),
     /// There is no such queue any more.
-    #[error("there is no such queue")]
+    #[error("the queue does not exist")]
     NotFound,
     /// Only for a writer that has asked for an id.
     #[error(transparent)]
@@ -62,7 +62,8 @@ pub enum QueueEvent {
 /// The queue's leader gave up on this node, and redelivered the messages that a consumer here held.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "messages of queue '{queue}' were redelivered to other consumers, because this node did not answer the queue's leader"
+    "messages of queue '{queue}' were redelivered to other consumers, because this node did not respond to the \
+     queue's leader"
 )]
 pub struct MessagesLost {
     pub queue: String,
@@ -114,19 +115,23 @@ pub const CREDIT_MAX: u32 = model::limits::QUEUE_HELD_MAX as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumeError {
-    #[error("the queue has an exclusive consumer, or an exclusive consumer asks for a queue that has consumers")]
+    #[error(
+        "the queue has an exclusive consumer, or exclusive access was requested while the queue has other consumers"
+    )]
     Exclusive,
     /// There is no such queue any more.
-    #[error("there is no such queue")]
+    #[error("the queue does not exist")]
     NotFound,
-    #[error("a stream has no cursor to get, purge, seek or redrive by: each consumer reads from an offset of its own")]
+    #[error(
+        "a stream has no cursor, so get, purge, seek and redrive are not supported: each consumer has its own offset"
+    )]
     Stream,
-    #[error("the queue does not answer: {0}")]
+    #[error("the queue is unavailable: {0}")]
     Unavailable(String),
 }
 
 impl ConsumeError {
     pub(crate) fn unexpected(response: &Response) -> Self {
-        Self::Unavailable(format!("unexpected answer {response:?}"))
+        Self::Unavailable(format!("unexpected response {response:?}"))
     }
 }

@@ -321,7 +321,7 @@ impl Coordinator {
         match &after {
             After::Beat(who, ..) => self.session(who).into_iter().for_each(|session| session.beats = false),
             After::Refresh => {
-                tracing::warn!(group, %why, "a group does not learn of new topics");
+                tracing::warn!(group, %why, "failed to update a group's subscription with new topics");
                 self.refreshed = None;
             }
             _ => {}

@@ -98,7 +98,7 @@ impl Groups {
             }
         }
         let lacks = (silent > 0).then(|| {
-            format!("groups may be missing: no leader answers for {silent} of {} coordinator shards", leaders.len())
+            format!("groups may be missing: no leader responded for {silent} of {} coordinator shards", leaders.len())
         });
 
         let mut rows: Vec<ConsumerGroup> = by_node.into_values().flatten().collect();

@@ -54,25 +54,25 @@ pub struct OffsetMove {
 pub enum NotChanged {
     #[error("there is no group \"{0}\"")]
     NoGroup(String),
-    #[error("the id of a new group may have {GROUP_ID_BYTES_MAX} bytes")]
+    #[error("the id of a new group must be at most {GROUP_ID_BYTES_MAX} bytes long")]
     LongId,
     #[error(transparent)]
     NoPartition(#[from] NoPartition),
-    #[error("the group has no offsets there: name a topic")]
+    #[error("the group has no offsets for the selected partitions: specify a topic")]
     NoOffsets,
     /// `members` describes those that are known.
     #[error("group {group} has {}", stop_first(members))]
     HasMembers { group: String, members: Vec<String> },
     #[error(transparent)]
     PastEnd(#[from] PastEnd),
-    #[error("the leader of {topic}-{partition} does not answer")]
+    #[error("the leader of {topic}-{partition} did not respond")]
     NoLeader { topic: String, partition: i32 },
     #[error(transparent)]
     Coordinator(#[from] NotReported),
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
     /// The reset takes several commits, and one failed.
-    #[error("{why} ({done} of {all} partitions are reset)")]
+    #[error("{why} ({done} of {all} partitions were reset)")]
     Partly { why: String, done: usize, all: usize },
 }
 
@@ -80,7 +80,7 @@ fn stop_first(members: &[String]) -> String {
     match members {
         [] => "members: stop them first".to_owned(),
         [only] => format!("1 member ({only}): stop it first"),
-        [first, ..] => format!("{} members ({first} is one): stop them first", members.len()),
+        [first, ..] => format!("{} members (including {first}): stop them first", members.len()),
     }
 }
 
@@ -227,7 +227,7 @@ impl Groups {
             Reply::Done(Err(Code::UnknownMemberId | Code::NonEmptyGroup)) => Err(RemoteError::GroupHasMembers),
             Reply::Done(Err(Code::GroupIdNotFound)) => Err(RemoteError::NoSuchGroup),
             Reply::Done(result) => result.map_err(RemoteError::failed),
-            other => Err(RemoteError::Failed(format!("the coordinator's machine replied {other:?}"))),
+            other => Err(RemoteError::Failed(format!("unexpected response from the group coordinator: {other:?}"))),
         }
     }
 }

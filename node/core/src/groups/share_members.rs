@@ -19,7 +19,7 @@ use crate::router::shard::GroupRequest;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareGroupError {
-    #[error("share groups are turned off: run `flotilla cluster features set share.version=2`")]
+    #[error("share groups are disabled: run `flotilla cluster features set share.version=2`")]
     Off,
     /// Also the group's own refusal, and a storage level below 5.
     #[error(transparent)]

@@ -32,7 +32,7 @@ pub enum InvalidBatch {
     BatchCount(usize),
     #[error("clients may not write control records")]
     Control,
-    #[error("a transactional batch needs a producer id, and a request that names its transactional id")]
+    #[error("a transactional batch must have a producer id, and its request must have a transactional id")]
     Transactional,
     #[error("zstd needs produce version 7 or later")]
     Zstd,

@@ -108,7 +108,7 @@ impl Log {
     ) -> Result<Committed, Error> {
         match timeout_at(deadline, outcome).await {
             Ok(Ok(decided)) => decided.map_err(|refused| self.refusal(partition, refused)),
-            Ok(Err(_dropped)) => Err(Error::Unavailable("the partition failed and starts again".to_owned())),
+            Ok(Err(_dropped)) => Err(Error::Unavailable("the partition failed and is restarting".to_owned())),
             Err(_elapsed) => Err(Error::Timeout),
         }
     }

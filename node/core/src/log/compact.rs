@@ -115,7 +115,7 @@ impl Log {
     async fn pass(&self, job: Job) -> Outcome {
         let Job { local, task, work, .. } = job;
         let (group, metrics) = (local.group(), &self.metrics.compaction);
-        tracing::debug!(group = group.0, end = work.end, dirty = work.dirty_bytes, "a compaction begins");
+        tracing::debug!(group = group.0, end = work.end, dirty = work.dirty_bytes, "starting a compaction");
         let outcome = Pass::new(self, &local, task, work).run().await;
         match &outcome {
             Outcome::Finished { moved, read } => {
@@ -128,7 +128,7 @@ impl Log {
             }
             Outcome::NotWorth => {
                 metrics.not_worth.inc();
-                tracing::debug!(group = group.0, "a compaction would move more than it frees");
+                tracing::debug!(group = group.0, "skipped a compaction that would rewrite more bytes than it frees");
             }
         }
         outcome

@@ -109,7 +109,7 @@ fn stamp(job: &mut AppendJob, now_ms: i64) -> Option<i64> {
 pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
     let replies = match outcome.map(|proposed| proposed.reply) {
         Ok(Reply::Append(replies)) => Ok(replies),
-        Ok(other) => Err(Refused::Stopped(format!("the entry is dead: {other:?}"))),
+        Ok(other) => Err(Refused::Stopped(format!("the log entry was committed but had no effect: {other:?}"))),
         Err(ProposeError::NotLeader { leader }) => Err(Refused::NotLeader(leader)),
         Err(ProposeError::Lost { leader }) => Err(Refused::Unknown(leader)),
         Err(ProposeError::Busy) => Err(Refused::Busy),
@@ -141,7 +141,8 @@ fn verdict(replies: &[AppendReply], stamped_ms: Option<i64>) -> Result<Committed
             AppendReply::Err(error) => return Err(Refused::Rejected(error)),
         }
     }
-    let base_offset = first.ok_or_else(|| Refused::Stopped("no reply for this job's batches".to_owned()))?;
+    let base_offset =
+        first.ok_or_else(|| Refused::Stopped("the partition returned no result for the record batches".to_owned()))?;
     let is_duplicate =
         matches!(replies, [AppendReply::Duplicate { .. } | AppendReply::Identified { is_new: false, .. }, ..]);
     Ok(Committed { base_offset, is_duplicate, stamped_ms, id })

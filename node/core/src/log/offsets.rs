@@ -213,7 +213,7 @@ impl Log {
                 Err(self.refusal(partition, Refused::NotLeader(leader)))
             }
             Some(Err(error)) => Err(Error::Unavailable(error.to_string())),
-            None => Err(Error::Unavailable("no outcome".to_owned())),
+            None => Err(Error::Unavailable("the partition returned no result for the request".to_owned())),
         }
     }
 }

@@ -58,7 +58,7 @@ pub struct AdmittedRecord {
 pub enum ProduceError {
     #[error("there is no partition {partition} in topic {topic}")]
     NoPartition { topic: String, partition: i32 },
-    #[error("topic {0} is internal and takes no records")]
+    #[error("cannot produce to topic {0}, which is internal")]
     InternalTopic(String),
     #[error(transparent)]
     Invalid(#[from] InvalidBatch),

@@ -31,7 +31,7 @@ pub async fn run(context: Arc<Context>, every: Duration) {
         sleep(every).await;
         let now = ahead_of_steady();
         if now.saturating_sub(std::mem::replace(&mut known, now)) > JUMP_MS {
-            tracing::info!("the wall clock has jumped: records are deleted by age again after the next look");
+            tracing::info!("the system clock jumped forward; skipping this retention check");
             continue;
         }
         let image = context.image.borrow().clone();
@@ -63,5 +63,5 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
     let Some(log_start) = raft.expired(&rules, now_ms).or_else(unread) else { return };
     let proposed = timeout(DEADLINE, raft.propose(vec![Payload::log_start(now_ms, log_start)])).await;
     let moved = matches!(proposed.as_deref(), Ok([Ok(_)]));
-    tracing::debug!(group = raft.id().0, log_start, moved, "records are too old or too many");
+    tracing::debug!(group = raft.id().0, log_start, moved, "deleting records that exceed the retention limits");
 }

@@ -90,7 +90,9 @@ impl Log {
                 let before = std::mem::replace(&mut scan.place, place(local, scan.want)?);
                 if before == scan.place {
                     let (index, group) = (before.index, local.group());
-                    return Err(Error::Unavailable(format!("log entry {index} of group {group} is gone")));
+                    return Err(Error::Unavailable(format!(
+                        "log entry {index} of Raft group {group} no longer exists"
+                    )));
                 }
                 continue;
             };
@@ -238,9 +240,10 @@ fn nowhere(local: &LocalPartition, offset: i64) -> Error {
         Ok(Bounds { log_start, high_watermark, .. }) if offset < log_start => {
             Error::OffsetOutOfRange { log_start, high_watermark }
         }
-        Ok(bounds) if offset < bounds.high_watermark => {
-            Error::Unavailable(format!("offset {offset} of group {} is not here yet", local.group()))
-        }
+        Ok(bounds) if offset < bounds.high_watermark => Error::Unavailable(format!(
+            "offset {offset} of Raft group {} is not available on this node yet",
+            local.group()
+        )),
         _ => Error::OffsetNotAvailable,
     }
 }

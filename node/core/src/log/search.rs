@@ -42,9 +42,9 @@ pub enum SearchError {
     NoPartition(#[from] NoPartition),
     #[error("there is no record at offset {0}")]
     NoRecord(i64),
-    #[error("the texts of a search may have {FILTER_BYTES_MAX} bytes together")]
+    #[error("the search filters must be at most {FILTER_BYTES_MAX} bytes long in total")]
     LongFilter,
-    #[error("\"{0}\" cannot be resumed: give the value of the previous response unchanged")]
+    #[error("invalid resume token \"{0}\": pass the value from the previous response unchanged")]
     BadToken(String),
     #[error(transparent)]
     Leader(#[from] AskError),

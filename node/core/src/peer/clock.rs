@@ -165,18 +165,21 @@ impl Known {
 impl TimeSource {
     fn log(self, own: i64) {
         match self {
-            Self::Own => tracing::info!("this machine's clock agrees with the other nodes' again"),
+            Self::Own => tracing::info!("this machine's clock agrees with the clocks of the other nodes again"),
             Self::Others(median) => tracing::warn!(
                 seconds_ahead = own.saturating_sub(median) / 1000,
-                "this machine's clock is wrong: the node goes by the time of the other nodes; set the clock (NTP)"
+                "this machine's clock is wrong: the node uses the time of the other nodes instead; synchronize the \
+                 clock (NTP)"
             ),
             Self::Kept(agreed) => tracing::warn!(
                 seconds_ahead = own.saturating_sub(agreed) / 1000,
-                "the nodes' clocks differ: this node keeps the time of the last majority; set the clocks (NTP)"
+                "the nodes' clocks differ: this node continues from the time that a majority last agreed on; \
+                 synchronize the clocks (NTP)"
             ),
             Self::Between { earliest, latest } => tracing::warn!(
                 seconds = latest.abs_diff(earliest) / 1000,
-                "the nodes' clocks differ and no majority agrees: expiry and delays are late; set the clocks (NTP)"
+                "the nodes' clocks differ and no majority agrees: messages expire late, and delayed messages are \
+                 delivered late; synchronize the clocks (NTP)"
             ),
         }
     }

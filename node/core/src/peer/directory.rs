@@ -404,7 +404,8 @@ impl Directory {
         let known = self.known.read();
         if known.retired.has(hello.node, hello.store) {
             return Err(PeerRejection::OldCopy(format!(
-                "node {} was removed from the cluster; set its data folder aside, and it may join anew with an empty one",
+                "node {} was removed from the cluster; to add the node again, move its data directory away and start \
+                 it with an empty directory",
                 hello.node
             )));
         }
@@ -423,7 +424,8 @@ impl Directory {
         if self.formats.common(hello.formats).is_none() {
             let (theirs, ours) = (hello.formats, self.formats);
             return Err(format!(
-                "node {} speaks peer formats {} to {}, node {} speaks {} to {}: upgrade by way of a build between the two",
+                "node {} supports peer formats {} to {}, but node {} supports {} to {}: upgrade to an intermediate \
+                 version first",
                 hello.node, theirs.oldest, theirs.newest, self.me.0, ours.oldest, ours.newest
             ));
         }
@@ -434,21 +436,22 @@ impl Directory {
         if let (Some(ours), Some(theirs)) = (&known.cluster, &hello.cluster)
             && ours != theirs
         {
-            return Err(format!("node {} belongs to cluster {theirs}, this is cluster {ours}", hello.node));
+            return Err(format!("node {} belongs to cluster {theirs}, but this is cluster {ours}", hello.node));
         }
         if hello.node == self.me.0 && hello.store != self.me.1 {
-            return Err(format!("node id {} is this node's own: every node needs its own id", hello.node));
+            return Err(format!("two nodes use node id {}: every node needs its own id", hello.node));
         }
         if hello.lane == Lane::Bootstrap {
             return Ok(());
         }
         if known.cluster.is_none() {
-            return Err(format!("node {} belongs to no cluster yet", self.me.0));
+            return Err(format!("node {} has not joined a cluster yet", self.me.0));
         }
         match known.members.get(&hello.node).map(|entry| entry.member.store) {
             Some(store) if store == hello.store => Ok(()),
             Some(store) => Err(format!(
-                "node {} is registered with the data folder {store}, not {}: its folder was wiped or exchanged",
+                "node {} is registered with data directory id {store}, not {}: its data directory was wiped or \
+                 replaced",
                 hello.node, hello.store
             )),
             None => Err(format!("node {} is not registered in this cluster yet", hello.node)),
@@ -458,7 +461,8 @@ impl Directory {
 
 fn too_old(hello: &Hello, level: i16) -> String {
     format!(
-        "the cluster stores at level {level} of storage.version, and the build of node {} knows levels up to {}: start a newer build there",
+        "the cluster uses storage.version {level}, but node {} supports only versions up to {}: upgrade Flotilla on \
+         that node",
         hello.node, hello.formats.storage
     )
 }
@@ -470,16 +474,17 @@ fn went_back(entry: &Entry, hello: &Hello) -> Option<String> {
     let now = hello.synced;
     (hello.boot != entry.boot && now < told).then(|| {
         format!(
-            "the disk of node {node} was synced up to write {told} and comes back with {now}: it is an old copy of itself or has \
-             lost what was synced; set its data folder aside and let the node be rebuilt from its peers"
+            "the disk of node {node} was synced up to write {told}, but the node restarted at write {now}: its data \
+             directory is an old copy or has lost synced writes; move the directory away and restart the node to \
+             rebuild it from its peers"
         )
     })
 }
 
 fn forked(older: NodeId, witness: NodeId) -> String {
     format!(
-        "the data folders have forked: node {older} runs on an old copy, which lacks writes that node {witness} has seen it \
-         confirm; the two refuse each other, and neither folder is replaced: copy the folders, then start the nodes of the \
-         side that you give up with empty ones"
+        "the data directories have forked: node {older} runs on an old copy, which lacks writes that it had \
+         confirmed to node {witness}; the two nodes reject each other, and neither directory is replaced: copy all \
+         data directories, choose which side to keep, then start the nodes of the other side with empty directories"
     )
 }

@@ -116,7 +116,7 @@ impl Frame {
         let head = bytes.get_u32_le() as usize;
         let parts = bytes.get_u32_le() as usize;
         if parts > bytes.len() / 4 {
-            return Err(bad("frame counts more parts than it can hold"));
+            return Err(bad("frame declares more parts than fit in its length"));
         }
         let lengths: Vec<usize> = (0..parts).map(|_| bytes.get_u32_le() as usize).collect();
         let total = lengths.iter().try_fold(head, |sum, length| sum.checked_add(*length));

@@ -57,12 +57,13 @@ type Verdict = Result<(), PeerRejection>;
 
 /// What both sides say when a proof is wrong.
 const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret must be the same on all nodes";
-const RELAYED: &str = "the proof does not fit the encrypted connection: something between the nodes opens their TLS";
-pub const NO_SECRET: &str = "the cluster requires logins, so all its nodes need cluster.secret";
+const RELAYED: &str =
+    "peer authentication does not match the TLS session: a proxy or another device between the nodes intercepts TLS";
+pub const NO_SECRET: &str = "the cluster requires authentication, so all its nodes need cluster.secret";
 
 /// The other side says hello in another peer format.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the other node speaks peer format {theirs}, this one {ours}")]
+#[error("the other node uses peer format {theirs}, but this node uses {ours}")]
 pub struct OtherFormat {
     pub theirs: u16,
     ours: u16,
@@ -92,7 +93,7 @@ pub async fn call(
     };
     if expected.is_some_and(|expected| expected != other.node) {
         return Err(refused(&format!(
-            "this address is node {}, not node {}",
+            "this address belongs to node {}, not node {}",
             other.node,
             expected.unwrap_or(other.node)
         )));
@@ -195,9 +196,10 @@ async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, openi
 
     // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
     let hung_up = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => {
-            refused(&format!("node {} hung up in the handshake; if that repeats, {OTHER_SECRET}", hello.node))
-        }
+        io::ErrorKind::UnexpectedEof => refused(&format!(
+            "node {} closed the connection during the handshake; if this keeps happening, {OTHER_SECRET}",
+            hello.node
+        )),
         _ => error,
     };
     if is_encrypted(directory, &hello, directory.secret()) {
@@ -249,7 +251,7 @@ async fn read_any(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(u16, Vec<u8>
     }
     let length = usize::from(u16::from_le_bytes([l0, l1]));
     if length > HELLO_BYTES_MAX {
-        return Err(invalid("hello is too long"));
+        return Err(invalid("the handshake message is too long"));
     }
     let mut body = vec![0; length];
     io.read_exact(&mut body).await?;

@@ -177,7 +177,7 @@ impl Link {
             return Err(Failure::Unreachable(self.state.last_error()));
         }
         if self.state.queued_bytes.load(Ordering::Relaxed) > QUEUE_BYTES_MAX {
-            return Err(Failure::Unreachable("too many bytes wait for this node".to_owned()));
+            return Err(Failure::Unreachable("the send buffer for the node is full".to_owned()));
         }
         Ok(())
     }
@@ -260,7 +260,7 @@ impl Dialler {
         let to = self.state.to;
         let lane = self.state.lane;
         let address = self.connector.directory().address(to).filter(|address| !address.is_empty());
-        let address = address.ok_or_else(|| io::Error::other("its address is not known"))?;
+        let address = address.ok_or_else(|| io::Error::other("the node's address is not known"))?;
         let met = self.connector.connect(&address, lane, Some(to)).await?;
         tracing::info!(node = to.0, ?lane, address, "connected to a node");
         Ok(met)
@@ -389,7 +389,7 @@ async fn watch_silence(state: &State, alive: &Alive) -> io::Result<()> {
         if state.waiting.lock().is_empty() {
             idle_since = Instant::now();
         } else if alive.last().max(idle_since).elapsed() > SILENCE_MAX {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the node does not answer"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the node is not responding"));
         }
     }
 }

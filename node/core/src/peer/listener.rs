@@ -108,7 +108,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
                 }
                 Ok(_one_too_many) => tracing::warn!("too many connections from nodes, closing the new one"),
                 Err(error) => {
-                    tracing::warn!(%error, "accepting a node failed");
+                    tracing::warn!(%error, "failed to accept a connection from a node");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -124,7 +124,7 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogL
         Ok(hello) => hello,
         Err(error) => {
             if let Some(times) = refusals.count(&format!("{} {error}", peer.ip())) {
-                tracing::info!(%peer, %error, times, "a connection from a node was refused");
+                tracing::info!(%peer, %error, times, "rejected a connection from a node");
             }
             return;
         }
@@ -144,7 +144,7 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogL
             newest.lock().insert((node, lane), place);
             tokio::select! {
                 ended = converse(server, hello, stream) => ended,
-                _ = replaced => Err(io::Error::other("the node has connected anew")),
+                _ = replaced => Err(io::Error::other("the node opened a new connection that replaces this one")),
             }
         }
     };
@@ -234,7 +234,7 @@ impl Server {
 
     /// Starts the work of one frame; `None` if it wants no answer.
     fn begin(&self, hello: &Hello, frame: Frame, permit: Option<OwnedSemaphorePermit>) -> io::Result<Option<Job>> {
-        let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "this frame does not belong here");
+        let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type on this connection");
         let member = hello.lane != Lane::Bootstrap;
         let id = frame.id;
         let from = hello.node;

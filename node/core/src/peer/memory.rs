@@ -24,7 +24,7 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
             let store = engine.clone();
             let write = move || {
                 if let Err(error) = write(&directory, store.as_ref()) {
-                    tracing::debug!(%error, "the sync positions of the other nodes are not stored");
+                    tracing::debug!(%error, "failed to store the sync positions of the other nodes");
                 }
             };
             engine.run(Box::new(write)).await;

@@ -389,9 +389,9 @@ pub struct Delivery {
 /// Why a pull gets nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PullError {
-    #[error("the cursor was configured anew")]
+    #[error("the cursor's configuration was changed")]
     Reconfigured,
-    #[error("the next message has more bytes than were asked for")]
+    #[error("the next message is larger than the requested byte limit")]
     TooLarge,
 }
 
@@ -501,7 +501,7 @@ pub enum CallError {
     Retry,
     #[error(transparent)]
     Refused(#[from] StreamRefusal),
-    #[error("the log's leader has {0} cursors already: remove one, or raise limits.cursors_max")]
+    #[error("the log's leader already has {0} cursors: remove a cursor, or raise limits.cursors_max")]
     CursorsMax(usize),
     #[error(transparent)]
     NotPulled(#[from] PullError),

@@ -74,7 +74,7 @@ impl Queues {
     /// Brings this node's image up to date if another node may have sealed the stream.
     pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
         if queue.kind().has_subjects() && !Box::pin(self.check_image()).await {
-            return Err(TopologyFailure::Unavailable("this node reaches no controller".to_owned()));
+            return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
         }
         Ok(())
     }

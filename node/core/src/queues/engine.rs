@@ -46,7 +46,7 @@ impl Topology for Queues {
         Box::pin(async move {
             let deleted = self.delete_this_queue(&Permit::node(queue.clone())).await;
             if let Err(error) = &deleted {
-                tracing::debug!(queue = queue.name, ?error, "a queue that is over is not deleted yet");
+                tracing::debug!(queue = queue.name, ?error, "failed to delete an expired or auto-delete queue");
             }
             deleted.is_ok()
         })

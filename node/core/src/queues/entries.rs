@@ -207,13 +207,13 @@ impl Queues {
         let queue = stream.queue();
         let invalid = |why: &str| CursorError::Invalid(format!("{} is a {}: {why}", queue.name, queue.kind()));
         let pattern = match (EntryForm::of(queue.kind()), query.filter) {
-            (None, _) => return Err(invalid("it has messages, which a peek shows, and no entries")),
+            (None, _) => return Err(invalid("it has no stream entries; use peek to view its messages")),
             (Some(_), None) => subject::REST.to_owned(),
-            (Some(EntryForm::Redis), Some(_)) => return Err(invalid("it has neither subjects nor keys")),
+            (Some(EntryForm::Redis), Some(_)) => return Err(invalid("filtering by subject or key is not supported")),
             (Some(EntryForm::JetStream | EntryForm::Bucket), Some(filter)) => key_prefix(queue) + filter,
         };
         if subject::of_key(pattern.as_bytes()).is_none() {
-            return Err(invalid("a subject or a key is words with dots between them, and has no blanks"));
+            return Err(invalid("a subject or key must consist of dot-separated tokens without spaces"));
         }
         in_time(Box::pin(self.find_entries(stream, query, &pattern))).await
     }
@@ -319,7 +319,7 @@ async fn in_time<T>(read: impl Future<Output = Result<T, StreamError>>) -> Resul
         Ok(Ok(found)) => Ok(found),
         Ok(Err(error @ StreamError::Deleted)) => Err(CursorError::Missing(error.to_string())),
         Ok(Err(error)) => Err(CursorError::Unavailable(error.to_string())),
-        Err(_) => Err(CursorError::Unavailable("the stream's leader does not answer".to_owned())),
+        Err(_) => Err(CursorError::Unavailable("the stream's leader did not respond".to_owned())),
     }
 }
 

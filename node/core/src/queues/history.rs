@@ -45,11 +45,13 @@ pub struct Trimmed {
 /// Why a queue was not trimmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTrimmed {
-    #[error("others may still read the settled messages, since {0}: force the trim to delete them anyway")]
+    #[error(
+        "other clients may still read the already consumed messages, because {0}: force the trim to delete them anyway"
+    )]
     Shared(&'static str),
-    #[error("a {kind} has no settled messages: {}", how_to_bound(*kind))]
+    #[error("a {kind} has no queue history to trim: {}", how_to_bound(*kind))]
     Stream { kind: LogKind },
-    #[error("it is not known whether consumer groups read the queue's topic: try again, or force the trim")]
+    #[error("cannot determine whether consumer groups read the queue's topic: try again, or force the trim")]
     GroupsUnknown,
     #[error(transparent)]
     Leader(#[from] AskError),
@@ -59,9 +61,9 @@ pub enum NotTrimmed {
 
 fn how_to_bound(kind: LogKind) -> &'static str {
     if kind.has_subjects() {
-        "set its limits with a client of NATS"
+        "set its limits with a NATS client"
     } else {
-        "bound it by a policy for streams with max-age or max-length-bytes"
+        "limit its size with a policy for streams that sets max-age or max-length-bytes"
     }
 }
 
@@ -131,7 +133,8 @@ impl Queues {
                 sleep(SPACE_RETURNS).await;
             } else if logged.count("").is_some() {
                 tracing::warn!(
-                    "settled messages stay on a disk that is nearly full: it is not known which groups read them"
+                    "the disk is nearly full, but queue history is not deleted: cannot determine which consumer \
+                     groups read it"
                 );
             }
         }
@@ -155,7 +158,7 @@ impl Queues {
                     queue = queue.name,
                     before_offset = before,
                     setting = RECLAIM_HISTORY,
-                    "the disk is nearly full: the oldest settled messages of a queue are deleted"
+                    "the disk is nearly full: deleting the oldest history (already consumed messages) of a queue"
                 );
             }
         };
@@ -191,7 +194,7 @@ impl Queues {
 /// Why the queue's settled messages are meant for other readers too, if they are.
 fn why_shared(queue: &Queue) -> Option<&'static str> {
     if !queue.made_topic {
-        return Some("the topic is older than the queue");
+        return Some("the topic existed before the queue");
     }
     (queue.is_stream() || queue.is_stream_in_name_only()).then_some("the queue has the type stream")
 }

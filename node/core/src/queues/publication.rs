@@ -91,7 +91,7 @@ pub enum InvalidMessage {
     #[error("invalid expiration '{0}'")]
     Expiration(String),
     /// The header CC or BCC, or `x-delay` on a route with a delayed exchange, is not of its type.
-    #[error("invalid header {name}: it is {expected}")]
+    #[error("invalid header {name}: the value must be {expected}")]
     Header { name: &'static str, expected: &'static str },
     /// The message is longer than a record can be.
     #[error(transparent)]

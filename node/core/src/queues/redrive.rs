@@ -49,13 +49,13 @@ pub struct Redriven {
 /// Why a message stays in its queue. Scripts read these texts as the keys of [`Redriven::stayed`].
 #[derive(Debug, thiserror::Error)]
 enum NotMoved {
-    #[error("its record cannot be read")]
+    #[error("the message cannot be read")]
     Unreadable,
-    #[error("it is no dead letter: say where it goes")]
+    #[error("the message is not a dead letter: specify a target queue")]
     NoOrigin,
-    #[error("there is no queue {0} any more")]
+    #[error("the original queue {0} no longer exists")]
     OriginDeleted(String),
-    #[error("it would come back to where it is")]
+    #[error("the target queue is the same as the source queue")]
     SameQueue,
     #[error(transparent)]
     TooLarge(#[from] BatchError),

@@ -45,9 +45,12 @@ pub enum NotRestored {
     /// Nothing was changed, and this cluster can take the records only as a topic.
     #[error("{0}")]
     Unsuited(String),
-    #[error("{0} exists, and a restore writes only to a new stream")]
+    #[error("{0} already exists, and a restore writes only to a new stream")]
     Taken(String),
-    #[error("the cluster holds Redis strings, and a restore replaces and merges no keys: delete them all first")]
+    #[error(
+        "the cluster already contains Redis strings, and a restore cannot replace or merge keys: delete all Redis \
+         strings first"
+    )]
     StringsExist,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
@@ -69,7 +72,7 @@ impl Queues {
         let mut draft = self.draft_topology().await?;
         let image = self.image();
         if image.cluster_id != cluster_id {
-            return Err(NotRestored::Unsuited("--admin and --bootstrap lead to different clusters".to_owned()));
+            return Err(NotRestored::Unsuited("--admin and --bootstrap point to different clusters".to_owned()));
         }
         if stream.is_strings() {
             self.access().authorize(caller, Run, Resource::CLUSTER)?;

@@ -18,11 +18,18 @@ pub enum KeyError {
     /// In Redis' words.
     #[error("Operation against a key holding the wrong kind of value")]
     WrongType,
-    #[error("a string's key may have {} bytes, and its value {}", STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX)]
+    #[error(
+        "a string's key must be at most {} bytes long, and its value at most {} bytes",
+        STRING_KEY_BYTES_MAX,
+        STRING_VALUE_BYTES_MAX
+    )]
     TooLong,
-    #[error("the cluster holds as many strings as it may, and evicts none: delete some, or give them a shorter TTL")]
+    #[error(
+        "the cluster has reached its storage limit for strings, and does not evict keys: delete some keys, or give \
+         them a shorter TTL"
+    )]
     Full,
-    #[error("other clients change the key each time that it is read")]
+    #[error("other clients keep changing the key concurrently; try again")]
     Contended,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),

@@ -141,7 +141,7 @@ impl Queues {
         if may_be_stream && self.queue(vhost, &name).is_none() {
             self.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;
             if !self.check_image().await {
-                return Err(TopologyFailure::Unavailable("this node reaches no controller".to_owned()));
+                return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
             }
         }
 

@@ -58,7 +58,7 @@ impl Shares {
         };
         if view.dead_pending > 0 {
             let (group, topic, letters) = (cursor.name.as_str(), cursor.stream.name(), view.dead_pending);
-            tracing::warn!(group, topic, letters, "a share group's cursor is deleted with unsent dead letters");
+            tracing::warn!(group, topic, letters, "deleting a share group's cursor that still has unsent dead letters");
         }
         Ok(self.cursors().close_generation(&Permit::node(cursor), view.generation).await?)
     }

@@ -82,7 +82,9 @@ impl Shares {
 
         // A start is final, and older configs could put it behind records that the group is meant to get.
         if !self.confirm_configs().await {
-            return Err(Error::Unavailable("the controller does not confirm the group's configs".to_owned()).into());
+            return Err(
+                Error::Unavailable("cannot verify the group's configuration with the controller".to_owned()).into()
+            );
         }
         let from = CursorStart::Offset(match start {
             Start::Resume => self.first_offset(&cursor.name, &group, partition).await?,

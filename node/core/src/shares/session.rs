@@ -150,7 +150,7 @@ impl Member {
         }
         if let Some(fetches) = self.shares.0.stalls.count(&self.group) {
             let topic = cursor.stream.name();
-            tracing::info!(group = self.group, topic, fetches, %error, "a share group's fetch gets no records");
+            tracing::info!(group = self.group, topic, fetches, %error, "a share group's fetch failed");
         }
     }
 }

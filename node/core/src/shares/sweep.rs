@@ -113,7 +113,11 @@ impl Shares {
         for led in cursors {
             let owns = |state: &ShareState| state.index == led.group_index && state.topic(led.topic()).is_some();
             if !living.as_ref().is_some_and(owns) {
-                tracing::info!(group, topic = led.cursor.stream.name(), "a cursor without its share group is closed");
+                tracing::info!(
+                    group,
+                    topic = led.cursor.stream.name(),
+                    "removing a cursor that no longer belongs to a share group"
+                );
                 let cursor = Permit::node(led.cursor.clone());
                 let _or_in_the_next = self.cursors().close_generation(&cursor, led.generation).await;
             }

@@ -38,9 +38,9 @@ struct Subscriptions {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ChannelError {
-    #[error("a channel or a pattern may have {CHANNEL_BYTES_MAX} bytes")]
+    #[error("a channel name or pattern must be at most {CHANNEL_BYTES_MAX} bytes long")]
     LongName,
-    #[error("the node or the connection has as many subscriptions as it may: unsubscribe first")]
+    #[error("the node or the connection has reached its subscription limit: unsubscribe first")]
     TooMany,
     #[error(transparent)]
     Level(#[from] LevelTooLow),

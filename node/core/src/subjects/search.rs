@@ -113,7 +113,7 @@ impl SubjectSession {
             }
             if bytes > FOUND_BYTES_MAX {
                 return Err(StreamError::Limit(
-                    "the stream has too many such subjects: give a narrower filter".to_owned(),
+                    "too many subjects in the stream match the filter: use a narrower filter".to_owned(),
                 ));
             }
         }

@@ -42,12 +42,14 @@ pub struct SubjectSession {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SubjectError {
-    #[error("a subject has up to 64 words between dots, none empty, and only the last can be >")]
+    #[error(
+        "a subject must have at most 64 dot-separated tokens, none of them empty, and only the last token can be >"
+    )]
     Invalid,
     /// Whoever answers would make a request in its own name.
-    #[error("no answer goes to a subject that begins with {SYSTEM}")]
+    #[error("a reply subject must not begin with {SYSTEM}")]
     System,
-    #[error("the node or the connection has as many subscriptions as it may")]
+    #[error("the node or the connection has reached its subscription limit")]
     TooMany,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),

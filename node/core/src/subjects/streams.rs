@@ -24,7 +24,7 @@ const LOOKS_MAX: usize = 1_000;
 pub enum StreamFailure {
     #[error("stream not found")]
     Missing,
-    #[error("{0} is a topic, a queue or a stream of another protocol, which only its own clients change")]
+    #[error("{0} is a topic, a queue or a stream of another protocol, and only clients of that protocol can change it")]
     Foreign(String),
     #[error("subjects overlap with an existing stream")]
     Overlap,
@@ -70,7 +70,7 @@ impl SubjectSession {
             self.access().authorize(&self.caller, action, Resource::topic(&topic).in_vhost(&self.vhost))?;
             // Another node may just have made it.
             if !Box::pin(self.subjects.check_image()).await {
-                return Err(StreamError::Unavailable("this node reaches no controller".to_owned()).into());
+                return Err(StreamError::Unavailable("this node cannot reach the controller".to_owned()).into());
             }
         }
         Ok(self.access().authorize(&self.caller, action, self.find(name).ok_or(StreamFailure::Missing)?)?)
@@ -128,7 +128,7 @@ impl SubjectSession {
         if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
             && self.subjects.cursors().describe(&Permit::node(known.stream.clone())).await?.length > 0
         {
-            let why = "only an empty stream can gain max_msgs_per_subject or allow_rollup_hdrs";
+            let why = "max_msgs_per_subject or allow_rollup_hdrs can be enabled only while the stream is empty";
             return Err(StreamFailure::Invalid(why.to_owned()));
         }
 
@@ -153,7 +153,7 @@ impl SubjectSession {
             }
             sleep(AGAIN).await;
         }
-        Err(StreamError::Unavailable("its leader has yet to hear of the new limits".to_owned()).into())
+        Err(StreamError::Unavailable("the stream's leader has not applied the new limits yet".to_owned()).into())
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.

@@ -7,11 +7,11 @@ use super::fields::table_from_json;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidProperties {
-    #[error("properties {0} are no object")]
+    #[error("the message properties must be a JSON object, not {0}")]
     NoObject(Value),
-    #[error("property {0}: {1} is not of its kind")]
+    #[error("invalid value {1} for message property {0}")]
     WrongKind(String, Value),
-    #[error("there is no property {0}")]
+    #[error("unknown message property {0}")]
     Unknown(String),
 }
 

@@ -56,7 +56,11 @@ impl OfNamed<'_> {
         if let Err(why) = target
             && self.handle.of_named.unfit_targets.count(name).is_some()
         {
-            tracing::warn!(topic = name, why, "a share group's dead letters wait for their topic");
+            tracing::warn!(
+                topic = name,
+                why,
+                "cannot write to the dead-letter topic of a share group; the dead letters remain pending"
+            );
         }
         target.ok()
     }
@@ -70,10 +74,13 @@ pub(in crate::cursors) fn share_target<'i>(
     source: TopicId,
 ) -> Result<&'i Arc<Topic>, &'static str> {
     match image.topic(name).filter(|topic| keeps_letters(image, topic)) {
-        None => Err("it is missing, internal or compacted"),
-        Some(topic) if topic.id == source => Err("the letters come from this same topic"),
+        None => Err("the dead-letter topic does not exist, or is internal or compacted"),
+        Some(topic) if topic.id == source => Err("the dead-letter topic is the same as the source topic"),
         Some(topic) if image.takes_share_letters(name) => Ok(topic),
-        Some(_) => Err("it needs errors.deadletterqueue.group.enable=true, and the prefix for dead letters"),
+        Some(_) => Err(
+            "the dead-letter topic needs errors.deadletterqueue.group.enable=true, and a name that starts with the \
+             value of errors.deadletterqueue.topic.name.prefix",
+        ),
     }
 }
 

@@ -70,7 +70,7 @@ pub enum StreamError {
     #[error("{0}")]
     Limit(String),
     /// A change may have been made.
-    #[error("the stream does not answer: {0}")]
+    #[error("the stream is unavailable: {0}")]
     Unavailable(String),
 }
 
@@ -398,7 +398,9 @@ impl Cursors {
 
         match self.is_deleted_within(stream.queue(), METADATA_LAG_MAX).await {
             true => Err(StreamError::Deleted),
-            false => Err(StreamError::Unavailable(format!("it has had no leader for {} s", LEADER_TIMEOUT.as_secs()))),
+            false => {
+                Err(StreamError::Unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))
+            }
         }
     }
 }
@@ -415,5 +417,5 @@ pub fn digest(words: &[&[u8]]) -> u128 {
 }
 
 fn unexpected(outcome: &Outcome) -> StreamError {
-    StreamError::Unavailable(format!("unexpected answer {outcome:?}"))
+    StreamError::Unavailable(format!("unexpected response {outcome:?}"))
 }

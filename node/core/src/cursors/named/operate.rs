@@ -104,9 +104,9 @@ impl Cursors {
         let topic = match image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name)) {
             Some(queue) => image.topic_by_id(queue.topic),
             None if vhost == DEFAULT_VHOST => image.topic(name).filter(|topic| !topic.is_internal()),
-            None => return Err(CursorError::Missing(format!("there is no stream {name} in virtual host {vhost}"))),
+            None => return Err(CursorError::Missing(format!("stream {name} does not exist in virtual host {vhost}"))),
         };
-        topic.cloned().ok_or_else(|| CursorError::Missing(format!("there is no stream or topic {name}")))
+        topic.cloned().ok_or_else(|| CursorError::Missing(format!("stream or topic {name} does not exist")))
     }
 
     /// The cursor at an address, which need not exist, for a caller that may do `action` to it.
@@ -117,7 +117,7 @@ impl Cursors {
         address: CursorAddress<'_>,
     ) -> Result<Permit<A, NamedCursor>, CursorError> {
         if !(1..=CURSOR_NAME_BYTES_MAX).contains(&address.name.len()) {
-            return Err(CursorError::Invalid(format!("the name of a cursor has 1 to {CURSOR_NAME_BYTES_MAX} bytes")));
+            return Err(CursorError::Invalid(format!("a cursor name must be 1 to {CURSOR_NAME_BYTES_MAX} bytes long")));
         }
         let access = self.0.cluster.access();
         match self.stream_at(address) {
@@ -136,7 +136,8 @@ impl Cursors {
             (Some(index), _) => index,
             (None, 1) => 0,
             (None, count) => {
-                let why = format!("topic {name} has {count} partitions, each with cursors of its own: name one");
+                let why =
+                    format!("topic {name} has {count} partitions, each with its own cursors: specify a partition");
                 return Err(CursorError::Invalid(why));
             }
         };
@@ -189,7 +190,8 @@ impl Cursors {
         let before = self.existing(cursor).await?;
         if before.rules.share.is_some() {
             return Err(CursorError::Refused(format!(
-                "{} is a share group, whose members may hold records: move it with `flotilla group reset`",
+                "{} is a share group, whose members may have acquired records: reset its offsets with `flotilla \
+                 group reset`",
                 cursor.name
             )));
         }
@@ -230,7 +232,7 @@ impl Cursors {
     ) -> Result<BTreeMap<String, String>, CursorError> {
         if self.existing(cursor).await?.rules.share.is_some() {
             return Err(CursorError::Refused(format!(
-                "{} is a share group, whose rules come from its configs: change those with `flotilla group alter`",
+                "{} is a share group: change its settings with `flotilla group alter`",
                 cursor.name
             )));
         }
@@ -260,16 +262,19 @@ impl Cursors {
         let enable = if view.rules.share.is_some() { ", with errors.deadletterqueue.group.enable=true" } else { "" };
         let (waiting, gone) = match &view.rules.dead_letter_topic {
             Some(topic) => (
-                format!("their dead letters have yet to reach topic {topic}; create it if it is missing{enable}"),
-                format!("their records have left the log, so only the dead-letter topic {topic} can have them"),
+                format!(
+                    "the messages are waiting to be dead-lettered to topic {topic}; create the topic if it does not \
+                     exist{enable}"
+                ),
+                format!("the records were deleted from the log; look for copies in the dead-letter topic {topic}"),
             ),
             None => (
-                "their dead letters are still on their way".to_owned(),
-                "their records have left the log, and the cursor has no dead-letter topic".to_owned(),
+                "the messages are still being dead-lettered".to_owned(),
+                "the records were deleted from the log, and the cursor has no dead-letter topic".to_owned(),
             ),
         };
         let mut stayed = BTreeMap::from([
-            ("they are beyond the limit of this redrive".to_owned(), view.revivable - wanted),
+            ("the message limit of this redrive was reached".to_owned(), view.revivable - wanted),
             (waiting, view.dead_pending),
             (gone, figures(&view).dead_without_record),
         ]);
@@ -286,7 +291,8 @@ impl Cursors {
         let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
         if report.share {
             return Err(CursorError::Refused(format!(
-                "{} is a share group: delete it with `flotilla group rm`, or move it with `flotilla group reset`",
+                "{} is a share group: delete it with `flotilla group rm`, or reset its offsets with `flotilla group \
+                 reset`",
                 cursor.name
             )));
         }
@@ -325,6 +331,6 @@ impl NamedCursor {
 
 impl From<AskError> for CursorError {
     fn from(error: AskError) -> Self {
-        Self::Unavailable(format!("the leader of the cursor's partition does not answer: {error}"))
+        Self::Unavailable(format!("the leader of the cursor's partition is unavailable: {error}"))
     }
 }

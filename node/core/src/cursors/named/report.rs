@@ -128,7 +128,7 @@ impl Cursors {
             rows.extend(reports(&image, log, cursors, may_see));
         }
 
-        let lacks = format!("cursors may be missing: no leader answers for {silent} of {} partitions", logs.len());
+        let lacks = format!("cursors may be missing: no leader responded for {silent} of {} partitions", logs.len());
         LogReports { cursors: rows, queue_lags, usages, lacks: (silent > 0).then_some(lacks) }
     }
 

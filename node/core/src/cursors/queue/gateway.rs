@@ -217,5 +217,5 @@ fn is_deleted(image: &Image, queue: &Queue) -> bool {
 }
 
 pub(in crate::cursors) fn late() -> ConsumeError {
-    ConsumeError::Unavailable("it has no leader, or its leader is too slow".to_owned())
+    ConsumeError::Unavailable("the queue has no leader, or its leader did not respond in time".to_owned())
 }

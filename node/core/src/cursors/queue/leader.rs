@@ -251,7 +251,8 @@ impl Leader {
             tracing::warn!(
                 queue = self.handle.queue.name,
                 ?missed,
-                "these nodes did not report their consumers in time, so their messages are redelivered"
+                "some nodes did not report their consumers in time; redelivering the unacknowledged messages of \
+                 those consumers"
             );
         }
         self.handle.cursor(|cursor| self.deliveries.missed(cursor, missed));
@@ -271,7 +272,7 @@ impl Leader {
             tracing::warn!(
                 queue = self.handle.queue.name,
                 node = node.0,
-                "a node does not answer, so the messages of its consumers are redelivered"
+                "a node is not responding; redelivering the unacknowledged messages of its consumers"
             );
         }
     }
@@ -327,7 +328,7 @@ impl Leader {
                 self.pending.put_back(pending);
                 self.timers.propose_at = Instant::now() + AGAIN;
                 let group = self.handle.local.group().0;
-                tracing::debug!(group, %why, "the settlements of a queue are not committed, and are proposed again");
+                tracing::debug!(group, %why, "failed to commit the acknowledgements of a queue; retrying");
             }
         }
     }

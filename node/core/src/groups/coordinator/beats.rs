@@ -194,7 +194,7 @@ impl Coordinator {
         volatile.fetching.remove(&member);
         let is_classic = |group: &Group| group.consumer()?.members.get(&member)?.classic.as_ref().map(drop);
         if self.read(|machine| machine.group(&group).and_then(is_classic)).flatten().is_some() {
-            tracing::info!(group, member, "a group member did not fetch its assignment in time");
+            tracing::info!(group, member, "removing a group member that did not fetch its assignment in time");
             let who = Who { group, member, instance: None, generation: -1 };
             self.queue.push_back((Command::Expire(who), After::Nothing));
         }
@@ -208,7 +208,7 @@ impl Coordinator {
         if due > now {
             return self.alarms.set(due, Alarm::Revocation(group, member));
         }
-        tracing::info!(group, member, "a group member did not give its partitions up, or join again, in time");
+        tracing::info!(group, member, "removing a group member that did not revoke its partitions or rejoin in time");
         let who = Who { group, member, instance: None, generation: -1 };
         self.queue.push_back((Command::Expire(who), After::Nothing));
     }

@@ -195,7 +195,7 @@ impl Coordinator {
         }
         self.alarms.set(session.deadline, Alarm::Session(group.clone(), member.clone()));
         if silent && !waits {
-            tracing::info!(group, member, "a group member is silent for its session timeout");
+            tracing::info!(group, member, "removing a group member whose session timed out");
             let who = Who { group, member, instance: None, generation: -1 };
             self.queue.push_back((Command::Expire(who), After::Nothing));
         }

@@ -205,7 +205,7 @@ impl Coordinator {
     }
 
     pub(super) fn follow_timeout(&mut self, id: &str, now: Instant) {
-        tracing::info!(transactional_id = id, "a transaction is aborted for its timeout");
+        tracing::info!(transactional_id = id, "aborting a transaction that exceeded its timeout");
         self.context.metrics.traffic.transactions.timed_out.inc();
         self.transaction_changed(id, now);
     }

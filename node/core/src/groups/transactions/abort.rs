@@ -14,19 +14,19 @@ use crate::peer::transactions::{TransactionFilter, TransactionKey, TransactionRe
 /// Why an operator's abort is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAborted {
-    #[error("there is no such transactional id")]
+    #[error("the transactional id does not exist")]
     UnknownId,
     #[error("no transaction is open")]
     NotOpen,
-    #[error("the transaction is committed already")]
+    #[error("the transaction is already committed")]
     Committed,
-    #[error("the open transaction has another producer epoch")]
+    #[error("the open transaction has a different producer epoch")]
     OtherEpoch,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    #[error("this node does not lead the partition")]
+    #[error("this node is not the leader of the partition")]
     NotLeader,
-    #[error("the transaction's coordinator does not answer: {0}")]
+    #[error("the transaction coordinator is unavailable: {0}")]
     Coordinator(#[from] AskError),
 }
 

@@ -81,7 +81,7 @@ impl Groups {
             topic = %place.topic,
             partition = place.partition.0,
             producer = producer.id,
-            "an open transaction is unknown to its coordinator, and is aborted"
+            "aborting an open transaction that is unknown to its coordinator"
         );
         let end = End { number: begin.number, outcome: Outcome::Abort, next_epoch: producer.epoch };
         self.write_marker(AddressedMarker { to: place, marker: Marker { producer, end }, coordinator_epoch: -1 }).await

@@ -68,11 +68,11 @@ impl Groups {
             match answer {
                 Ok(listed) => {
                     if listed.is_cut {
-                        lacking.push(format!("shard {shard} has too many to list"));
+                        lacking.push(format!("coordinator shard {shard} has too many transactions to list"));
                     }
                     rows.extend(listed.rows.into_iter().map(|(_, report)| report));
                 }
-                Err(_) => lacking.push(format!("no leader answers for shard {shard}")),
+                Err(_) => lacking.push(format!("no leader responded for coordinator shard {shard}")),
             }
         }
         rows.sort_by(|one, other| one.id.cmp(&other.id));
@@ -132,7 +132,7 @@ impl Groups {
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
         let mut lacking = Vec::new();
         if let silent @ 1.. = partitions.filter(|partition| !has_answered(partition.group)).count() {
-            lacking.push(format!("no leader answers for {silent} of the partitions"));
+            lacking.push(format!("no leader responded for {silent} of the partitions"));
         }
 
         // A deposed leader may answer too.

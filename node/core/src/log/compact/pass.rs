@@ -48,17 +48,17 @@ pub(super) enum Outcome {
 /// Why a pass ends early. The next pass begins anew.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Abandoned {
-    #[error("its topic is not compacted any more")]
+    #[error("compaction is no longer enabled for the topic")]
     NotCompacted,
     #[error("{0}")]
     NoSpace(&'static str),
-    #[error("what is at offset {0} is no batch")]
+    #[error("the data at offset {0} is not a valid record batch")]
     NoBatch(i64),
     #[error("the transaction at offset {0} is open")]
     OpenTransaction(i64),
-    #[error("it was not decided in time")]
+    #[error("the compaction was not committed in time")]
     Undecided,
-    #[error("refused: {0:?}")]
+    #[error("the partition rejected the compaction: {0:?}")]
     Refused(Box<Reply>),
     #[error(transparent)]
     Raft(#[from] raft::ProposeError),
@@ -290,7 +290,7 @@ impl<'a> Pass<'a> {
         let view = committed_view(batch).ok_or(Abandoned::NoBatch(batch.base_offset))?;
         Ok(self.selection.thin(batch, &view, now_ms, self.log.clock.stamp_ms()).unwrap_or_else(|error| {
             let (group, offset) = (self.local.group().0, batch.base_offset);
-            tracing::warn!(group, partition = self.local.name(), offset, %error, "a batch is kept that cannot be read");
+            tracing::warn!(group, partition = self.local.name(), offset, %error, "compaction kept an unreadable batch");
             Some(MovedBatch { bytes: view.placed(offset, batch.leader_epoch), horizon_ms: batch.horizon_ms })
         }))
     }

@@ -43,9 +43,9 @@ async fn members_meet() {
 async fn strangers_are_refused_in_words() {
     let cases = [
         (directory(1, 10, Some("other")), Lane::Control, "belongs to cluster other"),
-        (directory(1, 11, Some("c")), Lane::Append, "wiped or exchanged"),
+        (directory(1, 11, Some("c")), Lane::Append, "wiped or replaced"),
         (directory(9, 90, Some("c")), Lane::Append, "not registered"),
-        (directory(2, 77, Some("c")), Lane::Bootstrap, "this node's own"),
+        (directory(2, 77, Some("c")), Lane::Bootstrap, "two nodes use node id"),
     ];
     for (caller, lane, reason) in cases {
         let (near, far) = meet(caller, directory(2, 20, Some("c")), lane).await;
@@ -211,7 +211,7 @@ async fn builds_of_two_releases_meet_until_the_cluster_stores_what_the_older_doe
     second.set_storage(2);
     for refused in [meet(&first(), &second, BASELINE).await, meet(&second, &first(), BASELINE).await] {
         let reason = refused.unwrap_err().to_string();
-        assert!(reason.contains("build of node 1 knows levels up to 1: start a newer build there"), "{reason}");
+        assert!(reason.contains("node 1 supports only versions up to 1: upgrade Flotilla on that node"), "{reason}");
     }
     meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
     assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));

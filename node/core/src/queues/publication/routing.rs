@@ -43,11 +43,13 @@ pub enum PublishOutcome {
 #[derive(Debug, thiserror::Error)]
 pub enum NotConfirmed {
     /// `error` is that of `queue`, the first queue that failed.
-    #[error("queue '{}' did not confirm the message, which {taken} of {all} queues took: {error}", .queue.name)]
+    #[error("queue '{}' did not confirm the message ({taken} of {all} queues accepted it): {error}", .queue.name)]
     Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
     #[error("the requester has too many unread replies")]
     MailboxFull,
-    #[error("this node knows no queue for the message, and reaches no controller to make sure")]
+    #[error(
+        "this node found no queue to route the message to, and cannot reach the controller to check for new bindings"
+    )]
     Doubtful,
 }
 
@@ -118,8 +120,10 @@ impl Publication {
             copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
         }
         if !late.is_empty() {
-            let delay_ms = delay_ms
-                .ok_or(InvalidMessage::Header { name: "x-delay", expected: "a number of milliseconds, as 2000" })?;
+            let delay_ms = delay_ms.ok_or(InvalidMessage::Header {
+                name: "x-delay",
+                expected: "a number of milliseconds, such as 2000",
+            })?;
             let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
             let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
             let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };

@@ -33,9 +33,16 @@ impl Queues {
                 let dropped =
                     self.change_topology(&Caller::owner(), &vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
-                    Ok(()) => tracing::info!(node = node.0, vhost, "exclusive queues of ended connections are deleted"),
+                    Ok(()) => {
+                        tracing::info!(node = node.0, vhost, "deleted the exclusive queues of closed connections")
+                    }
                     Err(error) => {
-                        tracing::info!(node = node.0, vhost, %error, "exclusive queues of ended connections stay for now");
+                        tracing::info!(
+                            node = node.0,
+                            vhost,
+                            %error,
+                            "failed to delete the exclusive queues of closed connections; retrying"
+                        );
                         checked_version = None;
                     }
                 }

@@ -70,7 +70,8 @@ pub(super) fn definition(policy: &Policy) -> Values {
 impl PolicyDeclaration {
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
-        let no_pattern = |why| TopologyError::Precondition(format!("'{pattern}' is no regular expression: {why}"));
+        let no_pattern =
+            |why| TopologyError::Precondition(format!("'{pattern}' is not a valid regular expression: {why}"));
         Pattern::new(pattern, NAME_BYTES_MAX).map_err(no_pattern)?;
         let declared = read(definition.clone());
         Ok(Policy {

@@ -373,7 +373,7 @@ impl Queues {
     ) -> Result<ExchangeReport, TopologyFailure> {
         let (spec, ExchangeDeclaration { vhost, name, .. }) = (wanted.spec()?, wanted);
         self.declare_exchange(caller, &vhost, &name, spec).await?;
-        let gone = || TopologyFailure::Unavailable("it was deleted while it was declared".to_owned());
+        let gone = || TopologyFailure::Unavailable("the exchange was deleted while it was being declared".to_owned());
         self.exchange(&vhost, &name).map(|exchange| ExchangeReport::of(&vhost, &exchange)).ok_or_else(gone)
     }
 }

@@ -67,10 +67,13 @@ impl StreamDeclaration {
     fn check(&self) -> Result<(), String> {
         let Some(rules) = &self.rules else {
             let is_reachable = self.vhost == DEFAULT_VHOST;
-            return if is_reachable { Ok(()) } else { Err("a Redis stream belongs to the vhost '/'".to_owned()) };
+            return if is_reachable { Ok(()) } else { Err("a Redis stream must be in the vhost '/'".to_owned()) };
         };
         if !subject::is_name(&self.name) {
-            return Err(format!("the name of a {} has no blank, '.', '*', '>', '/' or '\\'", self.kind()));
+            return Err(format!(
+                "the name of a {} must not contain whitespace, '.', '*', '>', '/' or '\\'",
+                self.kind()
+            ));
         }
 
         let StreamLimits { messages, bytes, per_key, age_ms, window_ms, is_indexed, .. } = rules.limits;
@@ -85,7 +88,7 @@ impl StreamDeclaration {
             return Err("marker_ttl_ms must be at least 1000, and needs allows_ttl and is_indexed".to_owned());
         }
         if rules.note.len() > ARGUMENT_BYTES_MAX {
-            return Err(format!("a note may have {ARGUMENT_BYTES_MAX} bytes"));
+            return Err(format!("the note must be at most {ARGUMENT_BYTES_MAX} bytes long"));
         }
         rules.check_patterns()
     }
@@ -100,7 +103,10 @@ impl StreamDeclaration {
         let allows_ttl = has.limits.allows_ttl || wants.limits.allows_ttl;
         let limits = StreamLimits { version: has.limits.version, allows_ttl, ..wants.limits };
         if has.subjects != wants.subjects || has.limits != limits {
-            return Err(format!("'{}' has other subjects or limits: change them with a client of NATS", self.name));
+            return Err(format!(
+                "'{}' already exists with different subjects or limits: change them with a NATS client",
+                self.name
+            ));
         }
         Ok(())
     }

@@ -11,9 +11,9 @@ use crate::cluster::{NotSet, outcome};
 use crate::queues::Queues;
 
 /// What an operator is told about a queue of the kind [`QueueKind::StreamInNameOnly`].
-pub const STREAM_IN_NAME_ONLY: &str = "the type stream makes an ordinary queue while streams are off, so consumers \
-    compete and x-stream-offset and x-max-age have no effect; queues declared after `flotilla cluster streams on` are \
-    streams";
+pub const STREAM_IN_NAME_ONLY: &str = "a queue of type stream that is declared while streams are off is an ordinary \
+     queue, so consumers compete for messages, and x-stream-offset and x-max-age have no effect; to get a stream, \
+     run `flotilla cluster streams on` before you declare the queue";
 
 /// The cluster setting that enables RabbitMQ streams.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
@@ -72,8 +72,8 @@ impl Queues {
             tracing::warn!(
                 vhost = queue.vhost,
                 queue = queue.name,
-                "x-stream-offset has no effect on an ordinary queue, so this consumer takes the messages from the \
-                 others; declare a stream for it"
+                "x-stream-offset has no effect on an ordinary queue, so this consumer competes with other consumers \
+                 for messages; declare a stream instead"
             );
         }
     }

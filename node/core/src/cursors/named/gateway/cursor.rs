@@ -114,7 +114,8 @@ impl Cursors {
             let own = cursor.stream.queue().topic;
             let is_unfit = image.topic(&target).is_some_and(|topic| topic.id == own || !keeps_letters(&image, topic));
             if is_unfit || !is_topic_name(DEFAULT_VHOST, &target) {
-                let expected = "the name of another topic than the cursor's own, and neither internal nor compacted";
+                let expected =
+                    "the name of a topic that is not the cursor's own topic, and is neither internal nor compacted";
                 return Err(RulesError::Value { name: "dead.letter.topic".to_owned(), value: target, expected }.into());
             }
         }

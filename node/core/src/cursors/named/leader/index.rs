@@ -198,7 +198,7 @@ impl Cursors {
         match self.reader.derived(handle.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
             Ok(hits) => Ok(hits),
             Err(error) => {
-                tracing::debug!(group = handle.local.group().0, %error, "the index of subjects cannot be read");
+                tracing::debug!(group = handle.local.group().0, %error, "failed to read the subject index");
                 self.scan_hits(handle, query).await
             }
         }

@@ -181,7 +181,7 @@ impl Cursors {
         match commit(handle.local.raft(), entry_of(commands, self.clock().now())).await {
             Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
             outcome => {
-                tracing::debug!(group = handle.local.group().0, ?outcome, "the commands of a stream are not committed");
+                tracing::debug!(group = handle.local.group().0, ?outcome, "failed to commit stream commands");
                 None
             }
         }

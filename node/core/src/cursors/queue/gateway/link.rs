@@ -311,12 +311,13 @@ impl Link {
             tracing::warn!(
                 queue = self.queue.name,
                 lost,
-                "messages without a confirm are dropped: their publisher has gone, and their queue takes none"
+                "dropped messages that were published without confirms: the publisher has disconnected, and the \
+                 queue did not accept them in time"
             );
         }
 
         for waiting in expired {
-            let reason = format!("no leader of the queue took the message within {} s", LEADER_TIMEOUT.as_secs());
+            let reason = format!("no leader of the queue accepted the message within {} s", LEADER_TIMEOUT.as_secs());
             let _gone = waiting.responder.send(Err(PublishError::Unavailable(reason)));
         }
     }
@@ -399,7 +400,7 @@ impl Link {
         }
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
-            let late = || Failure::Broken("the queue's leader does not answer in time".to_owned());
+            let late = || Failure::Broken("the queue's leader did not respond in time".to_owned());
             let answer = timeout(LEADER_TIMEOUT, answer).await.unwrap_or_else(|_elapsed| Err(late()));
             Completed::Published(waiting, term, answer)
         }));
@@ -427,7 +428,8 @@ impl Link {
                 if state.refused(&refused, &self.queue.name) {
                     tracing::warn!(
                         queue = self.queue.name,
-                        "messages that consumers here held were redelivered, because this node did not answer the leader"
+                        "unacknowledged messages of this node's consumers were redelivered, because this node did \
+                         not respond to the queue's leader"
                     );
                 }
                 if state.synced(&report, standing::from_parts(&parts).as_ref()) {
@@ -494,7 +496,7 @@ fn published(
         Err(Failure::Refused(why)) => vec![Err(Unpublished::Failed(why.to_string())); waiting.len()],
     };
     let mut again = Vec::new();
-    let silent = || Err(Unpublished::Failed("the response of the queue's leader omits the message".to_owned()));
+    let silent = || Err(Unpublished::Failed("the queue's leader returned no result for the message".to_owned()));
     let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(silent));
     for (mut one, outcome) in waiting.into_iter().zip(outcomes) {
         if outcome == Err(MAYBE_APPENDED) {

@@ -322,7 +322,7 @@ impl State {
         let bytes_max = PUBLISH_BYTES_MAX + if waiting.message.unconfirmed { budget_bytes } else { 0 };
         if self.publish_bytes > 0 && self.publish_bytes + bytes > bytes_max {
             return Err(PublishError::Unavailable(
-                "too many bytes wait on this node to be published to the queue".to_owned(),
+                "this node's publish buffer for the queue is full; try again later".to_owned(),
             ));
         }
         self.publish_bytes += bytes;

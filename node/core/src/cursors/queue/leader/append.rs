@@ -28,7 +28,8 @@ use crate::router::{Committed, Refused};
 const DELAYED_TTL_MS_MIN: i64 = 100;
 /// How long a writer that asks for ids is protected from duplicates, unless the queue has a window of its own.
 const DEDUP_MS: i64 = 100_000;
-const FIRST_COPY_UNKNOWN: &str = "its leader has changed, and the new one cannot tell whether the record was stored";
+const FIRST_COPY_UNKNOWN: &str =
+    "the leader changed, and the new leader cannot determine whether the record was stored";
 
 /// A message or a dead letter that is to be appended.
 struct Arrival {

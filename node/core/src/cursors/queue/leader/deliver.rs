@@ -99,7 +99,8 @@ impl Leader {
             tracing::warn!(
                 queue = self.handle.queue.name,
                 unacknowledged = held,
-                "consumers that hold {CONSUMER_HELD_SHARE} messages of this queue get no more until some are acknowledged"
+                "the queue has too many unacknowledged messages; delivery is paused for consumers that have \
+                 {CONSUMER_HELD_SHARE} or more, until they acknowledge some"
             );
         }
     }

@@ -66,7 +66,7 @@ pub(super) enum NotCommitted {
     #[error(transparent)]
     Proposal(#[from] ProposeError),
     /// The entry is in the log, and the state machine did not take it as commands of a cursor.
-    #[error("the entry is dead: {0:?}")]
+    #[error("the log entry was committed but had no effect: {0:?}")]
     DeadEntry(MachineReply),
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn run(cursors: Cursors, handle: Arc<Handle>, push: Push) -> Pu
     let found = match cursors.records(&handle.local, &offsets, PUSH_BYTES).await {
         Ok(found) => found,
         Err(error) => {
-            tracing::debug!(group = handle.local.group().0, %error, "messages cannot be read now");
+            tracing::debug!(group = handle.local.group().0, %error, "failed to read messages for delivery; retrying");
             sleep(AGAIN).await;
             return Pushed { to, attachment, missing: Vec::new(), left: items, outcome: Outcome::Taken };
         }

@@ -30,7 +30,7 @@ pub(super) fn find(stored: &DerivedRows<'_>, replica: ReplicaId, query: &Query) 
 
     // The rows of a replica that is destroyed meanwhile would seem to say that nothing matches.
     if rows::reach(stored, replica)? < Some(query.span.end) {
-        return Err(Error::Io("the index is gone".to_owned()));
+        return Err(Error::Io("the subject index no longer exists".to_owned()));
     }
     Ok(hits)
 }

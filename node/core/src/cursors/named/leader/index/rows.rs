@@ -54,7 +54,7 @@ pub(super) fn subject_of(key: &[u8]) -> Result<&str, Error> {
 }
 
 fn malformed() -> Error {
-    Error::Decode("a key of the index of subjects".to_owned())
+    Error::Decode("a key of the subject index".to_owned())
 }
 
 /// The rows that turn the stretch `old` into `new`. Each names a subject once.
