@@ -36,7 +36,7 @@ fn stored_backups_are_restored_whole() {
         let open = restore(backup.path(), set.told());
         if set.level() == 4 {
             let warned = command(&open, "restore . --topic redis-in-log --as as-topic", backup.path());
-            assert!(warned.contains("returns as a plain topic") && warned.contains("finalize"), "{warned}");
+            assert!(warned.contains("is restored as a plain topic") && warned.contains("finalize"), "{warned}");
         }
     }
 }

@@ -54,13 +54,13 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
         flotilla(&["archive", "now", "--admin", &admin.to_string()], "").status.success()
     });
     let status = out(&format!("archive status --admin {admin}"));
-    assert!(status.contains("a point every 1h, kept for 7d") && status.contains("node 3"), "{status}");
+    assert!(status.contains("a recovery point every 1h, kept for 7d") && status.contains("node 3"), "{status}");
     assert!(health().lines().any(|line| line.starts_with("archive") && line.ends_with(" old")), "{}", health());
     assert!(has_age() && !is_stale() && page("/").contains(">Archive<"));
 
     servers.node(3).kill();
     within(PATIENCE, "the archiver is missed", is_stale);
-    let advice = "no running node has a place for it. Start a node that has `archive.to`";
+    let advice = "no running node has an archive location. Start a node that has the setting `archive.to`";
     assert!(health().contains(advice), "{}", health());
     assert!(page("/v1/findings").contains("archive_stale") && page("/").contains("The archive is "));
     refuses(&format!("archive now --admin {admin}"), "set archive.to");
@@ -109,7 +109,7 @@ fn ten_thousand_points_fit_a_screen() {
 fn a_reader_is_told_what_to_do_and_never_shown_a_password() {
     let folder = TempDir::new().unwrap();
     let empty = folder.path().display();
-    refuses(&format!("archive ls {empty}"), "give the nodes' archive.to");
+    refuses(&format!("archive ls {empty}"), "exact location in the nodes' archive.to");
     refuses(&format!("archive verify {empty} --at yesterday"), "such as 2h");
 
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -124,5 +124,5 @@ fn a_reader_is_told_what_to_do_and_never_shown_a_password() {
     let mut ls = Command::new(binary());
     ls.args(["archive", "ls"]).arg(folder.path()).env("FLOTILLA_CA", "/gone.pem").env("FLOTILLA_CONTEXT", "gone");
     let error = String::from_utf8(feed(&mut ls, "").stderr).unwrap();
-    assert!(error.contains("no point"), "{error}");
+    assert!(error.contains("no recovery point"), "{error}");
 }

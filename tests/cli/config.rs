@@ -17,8 +17,8 @@ fn all_errors_of_a_file_are_reported_at_once() {
     let expected = format!(
         "3 problems in the configuration
   {path}:1: unknown setting \"node_idd\"; did you mean \"node_id\"?
-  {path}:5: raft.node_heartbeat: a duration such as \"5s\" or \"250ms\" is expected, not \"soon\"
-  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and clients need no login until the cluster requires one; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
+  {path}:5: raft.node_heartbeat: expected a duration such as \"5s\" or \"250ms\", not \"soon\"
+  {path}:3: listeners.kafka: 0.0.0.0:9092 is reachable from other machines and client authentication is disabled by default; set secure = true, bind 127.0.0.1, or set insecure = true (--insecure) on a trusted network
 "
     );
     assert_eq!(String::from_utf8_lossy(&output.stderr), expected);
@@ -84,7 +84,7 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
     std::fs::write(&file, utf16).expect("written");
     let output = flotilla(&["check", "config", &files[0], file.path().to_str().expect("UTF-8")], "");
     let errors = String::from_utf8_lossy(&output.stderr);
-    for words in ["node_id must differ", "cluster.secret must be the same", "seeds lacks 10.77.0.1:9740"] {
+    for words in ["node_id must differ", "cluster.secret must be the same", "seeds does not include 10.77.0.1:9740"] {
         assert!(errors.contains(words), "{errors}");
     }
     assert!(errors.contains("secure must be the same"), "{errors}");
@@ -102,7 +102,7 @@ fn a_listener_that_some_nodes_lack_is_named() {
     });
     let output = flotilla(&["check", "config", &files[0], &files[1], &files[2]], "");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("node3.toml: listeners.kafka_extra lacks \"host\""), "{errors}");
+    assert!(errors.contains("node3.toml: listeners.kafka_extra does not include \"host\""), "{errors}");
     assert!(errors.contains("node2.toml: advertise.kafka_extra must differ"), "{errors}");
     assert_eq!(errors.matches("kafka_extra").count(), 2, "{errors}");
 }

@@ -48,11 +48,11 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
 
     sh.refuses("flotilla cursor create orders billing", "topic orders has 2 partitions");
     sh.refuses("flotilla cursor create orders billing -p 2", "orders has no partition 2");
-    sh.refuses("flotilla cursor create absent billing", "there is no stream or topic absent");
+    sh.refuses("flotilla cursor create absent billing", "stream or topic absent does not exist");
     sh.refuses("flotilla cursor create orders billing -p 1 --from 31", "past the end");
-    sh.refuses("flotilla cursor create orders $(seq -s '' 400) -p 1", "has 1 to 1024 bytes");
+    sh.refuses("flotilla cursor create orders $(seq -s '' 400) -p 1", "must be 1 to 1024 bytes");
     sh.says("flotilla cursor create orders billing -p 1 --from 10", "at offset 10, with 20 unread messages");
-    sh.refuses("flotilla cursor create orders billing -p 1", "exists already");
+    sh.refuses("flotilla cursor create orders billing -p 1", "already exists");
     sh.says("flotilla cursor create orders 'a/b?' -p 1 --from latest", "at offset 30, with 0 unread messages");
 
     sh.awaits("flotilla cursor ls orders | tr -s ' '", "\norders 1 a/b? 0 0 0.0 0 0 0 -\norders 1 billing 20 0 ");
@@ -66,15 +66,15 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
     sh.says("flotilla cursor seek orders billing -p 1 --to latest --dry-run", "would skip 20 unread messages");
     assert_eq!(parsed(&sh, "seek orders billing -p 1 --to 25"), moved(25, 20, 5));
     assert_eq!(parsed(&sh, "seek orders billing -p 1 --to 1h"), moved(0, 5, 30));
-    sh.refuses("flotilla cursor seek orders billing -p 1 --to -5", "does not count from its end");
+    sh.refuses("flotilla cursor seek orders billing -p 1 --to -5", "negative offsets are not supported");
     sh.refuses("flotilla cursor seek orders absent -p 1 --to 0", "orders has no cursor \"absent\"");
 
     let set = |rules: &str| format!("flotilla cursor set orders billing -p 1 {rules}");
     sh.says(&set("pins=true dead.letter.topic=failed"), "warning: there is no topic \"failed\" yet");
-    sh.refuses(&set("pins= delivery.limit=0"), "a number from 1 on");
-    sh.refuses(&set("colour=red"), "there is no rule colour");
-    sh.refuses(&set("dead.letter.topic=orders"), "another topic than the cursor's own");
-    sh.refuses(&set("dead.letter.topic='a b'"), "the name of another topic");
+    sh.refuses(&set("pins= delivery.limit=0"), "a positive integer");
+    sh.refuses(&set("colour=red"), "unknown cursor setting colour");
+    sh.refuses(&set("dead.letter.topic=orders"), "a topic that is not the cursor's own");
+    sh.refuses(&set("dead.letter.topic='a b'"), "the name of a topic that is not");
     sh.says(&set("dead.letter.topic= delivery.limit=3"), "rules of billing: delivery.limit=3 pins=true\n");
 
     sh.says("flotilla cursor rm orders 'a/b?' -p 1 --dry-run", "would delete a/b?");
@@ -88,7 +88,7 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
     sh.cluster.kill(3);
     sh.awaits("flotilla cursor ls | tr -s ' '", "\norders 1 billing ? ? ? ? ? ? delivery.limit=3 pins=true\n");
     sh.says("flotilla cursor ls || echo exit $?", "of 2 partitions; see `flotilla cluster health`\nexit 3");
-    sh.refuses("flotilla cursor describe orders billing -p 1", "does not answer");
+    sh.refuses("flotilla cursor describe orders billing -p 1", "is unavailable");
     assert!(!page(&sh, 0, "/metrics").contains("cursor=\"billing\""));
     assert!(page(&sh, 0, "/console/cursors").contains("Cursors may be missing"));
     sh.cluster.stop();
@@ -114,11 +114,13 @@ fn dead_letters_wait_for_their_topic_and_a_redrive_serves_one_cursor() {
     assert_eq!(states(&sh, "jobs mail"), "0 dead, 1 pending, 2 unread");
     sh.says(
         "flotilla cursor redrive jobs mail",
-        "0 unread again\n1 stay: their dead letters have yet to reach topic failed",
+        "0 unread again\n1 not redriven: the messages are waiting to be dead-lettered to topic failed",
     );
     let waiting = "flotilla_cursor_dead_letters_waiting{cursor=\"mail\",topic=\"jobs\",partition=\"0\"} 1\n";
     assert!(page(&sh, 0, "/metrics").contains(waiting));
-    assert!(page(&sh, 0, "/console/cursor?stream=jobs&cursor=mail").contains("1 dead letter</b> cannot leave yet"));
+    assert!(
+        page(&sh, 0, "/console/cursor?stream=jobs&cursor=mail").contains("1 dead letter</b> cannot be forwarded yet")
+    );
 
     sh.out("flotilla topic create failed -p 1");
     has(&sh, "jobs mail", &[("dead_waiting", 0), ("revivable", 1)]);
@@ -133,7 +135,7 @@ fn dead_letters_wait_for_their_topic_and_a_redrive_serves_one_cursor() {
     redis::run(port, "XCLAIM jobs mail two 0 1-2; XCLAIM jobs mail two 0 1-2");
     has(&sh, "jobs mail", &[("dead", 2), ("revivable", 2)]);
     sh.says("flotilla cursor redrive jobs mail --dry-run", "2 would be unread again");
-    sh.says("flotilla cursor redrive jobs mail --limit 1", "1 unread again\n1 stay: they are beyond the limit");
+    sh.says("flotilla cursor redrive jobs mail --limit 1", "1 unread again\n1 not redriven: the message limit of this");
     sh.says("flotilla cursor redrive jobs mail", "1 unread again");
     let again = redis::run(port, "XREADGROUP GROUP mail one STREAMS jobs >");
     assert!(again.contains("ann") && again.contains("bob") && !again.contains("cyd"), "{again}");
@@ -145,9 +147,9 @@ fn dead_letters_wait_for_their_topic_and_a_redrive_serves_one_cursor() {
     has(&sh, "jobs mail", &[("revivable", 0), ("dead_without_record", 1), ("pending_without_record", 1), ("lost", 0)]);
     sh.says(
         "flotilla cursor redrive jobs mail",
-        "1 stay: their records have left the log, so only the dead-letter topic",
+        "1 not redriven: the records were deleted from the log; look for copies in the dead-letter topic",
     );
-    sh.says("flotilla cursor peek jobs mail", "(the record has left the log)");
+    sh.says("flotilla cursor peek jobs mail", "(the record was deleted from the log)");
     sh.cluster.stop();
 }
 

@@ -129,7 +129,7 @@ fn every_restored_node_is_started_or_the_start_is_refused() {
         let ready: serde_json::Value = serde_json::from_str(events.lines().next().expect(&errors)).expect("JSON");
         assert_eq!(ready["nodes"].as_array().expect("nodes").len(), nodes);
     }
-    for (line, words) in [(path("4") + " --nodes 3", "give --nodes 4"), (path("6"), "has 6 nodes")] {
+    for (line, words) in [(path("4") + " --nodes 3", "use --nodes 4"), (path("6"), "has 6 nodes")] {
         let (events, errors) = dev(line);
         assert!(events.is_empty() && errors.contains(words), "{events}{errors}");
     }
@@ -213,5 +213,5 @@ fn nodes_that_do_not_start_end_it_with_their_words() {
     let mut flags = port_flags(free_ports(12));
     flags.extend(["--set".to_owned(), "limits.nonsense=1".to_owned()]);
     let text = refused(&flags);
-    assert!(text.contains("ended before the cluster was ready") && text.contains("limits.nonsense"), "{text}");
+    assert!(text.contains("exited before the cluster was ready") && text.contains("limits.nonsense"), "{text}");
 }

@@ -67,7 +67,7 @@ fn a_group_is_reset_described_and_removed() {
     assert!(refused(&too_rare).contains("consumer.session.timeout.ms (60000) must be greater"));
     group(&["alter", "readers", "--unset", "consumer.session.timeout.ms"]);
     assert!(refused(&too_rare).contains("(45000)"));
-    assert!(refused(&["alter", "readers", "--unset", "session"]).contains("a group has no config session"));
+    assert!(refused(&["alter", "readers", "--unset", "session"]).contains("session is not a group config"));
     assert!(refused(&["alter", "readers"]).contains("nothing to change"));
     assert!(refused(&["rebalance", "a/b"]).contains("there is no such group"));
     assert!(refused(&["rebalance", "readers"]).contains("the group has no members"));

@@ -22,7 +22,7 @@ fn a_policy_names_what_it_reaches_and_what_it_spares() {
     assert!(said.ends_with("it applies to 1 queue: mail\nit applies to 1 Redis stream: jobs\n"), "{said}");
 
     for line in ["policy set cap . max-length-bytes=1MB --apply-to queues", "policy ls"] {
-        sh.says(&format!("flotilla {line}"), "policy cap does not bound 1 Redis stream: jobs");
+        sh.says(&format!("flotilla {line}"), "policy cap does not limit 1 Redis stream: jobs");
     }
     sh.cluster.stop();
 }
@@ -51,7 +51,10 @@ fn an_operator_deletes_every_kind_and_is_told_which() {
     let errors = |line: &str| sh.out(&format!("flotilla {line} 2>&1 >/dev/null"));
     assert_eq!(errors("cursor rm KV_limits watch"), "watch is a JetStream consumer\n");
     assert_eq!(errors("cursor rm jobs crew"), "");
-    sh.refuses("flotilla queue trim KV_limits", "a bucket has no settled messages: set its limits with a client");
+    sh.refuses(
+        "flotilla queue trim KV_limits",
+        "a bucket has no queue history to trim: set its limits with a NATS client",
+    );
     assert!(errors("queue rm KV_limits").starts_with("KV_limits was a bucket\n"));
     assert!(errors("topic rm jobs").starts_with("jobs was a Redis stream\n"));
     sh.cluster.stop();

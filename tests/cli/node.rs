@@ -30,16 +30,21 @@ fn the_log_and_its_filter_name_a_module_by_its_public_path() {
 fn a_node_that_finds_no_cluster_says_why() {
     let mut servers = Servers::new(3, &[]);
     servers.start(1);
-    logged(&mut servers, 1, "1 of 3 founders are here: [1]; no peer port answers at the seed");
+    logged(&mut servers, 1, "found 1 of 3 initial nodes: [1]; cannot reach the peer port of seed");
     let admin = servers.node(1).admin().to_string();
-    assert!(servers.node(1).said(0).lines().any(|line| line.contains("flotilla starts") && line.contains(&admin)));
+    assert!(servers.node(1).said(0).lines().any(|line| line.contains("starting flotilla") && line.contains(&admin)));
     let health = said(&flotilla(&["cluster", "health", "--admin", &admin], ""));
-    assert!(health.contains("node 1 is not ready: 1 of 3 founders are here"), "{health}");
+    let reason = "node 1 is not ready: waiting to bootstrap the cluster: found 1 of 3 initial nodes";
+    assert!(health.contains(reason), "{health}");
 
     servers.node(2).environment.insert("FLOTILLA__CLUSTER__SECRET", "sixteen bytes or more".to_owned());
     servers.start(2);
     logged(&mut servers, 2, ": the two nodes have different secrets");
-    logged(&mut servers, 1, "node 2 hung up in the handshake; if that repeats, the two nodes have different secrets");
+    logged(
+        &mut servers,
+        1,
+        "node 2 closed the connection during the handshake; if this keeps happening, the two nodes have different secrets",
+    );
 }
 
 #[test]
@@ -102,9 +107,9 @@ fn a_context_outlives_the_node_that_it_names() {
     shows(&format!("--admin {first},{second} node undrain 3"), "node 3 serves");
     shows(&format!("cluster health --admin {first}"), "controller  unknown");
     shows(&format!("node ls --admin {first},{second}#other"), "belongs to another cluster");
-    logged(&mut servers, 2, "a node is down or cut off node=1");
+    logged(&mut servers, 2, "a node is down or unreachable node=1");
     servers.node(3).kill();
-    logged(&mut servers, 2, "this node reaches no majority");
+    logged(&mut servers, 2, "controller quorum is lost");
 }
 
 #[test]
@@ -116,13 +121,13 @@ fn wrong_addresses_and_a_folder_in_use_are_named() {
     for (address, words) in [
         (node.kafka().to_string(), "The admin port is 9640"),
         (node.amqp().to_string(), "The admin port is 9640"),
-        (format!("https://{}", node.admin()), "has its node a certificate?"),
+        (format!("https://{}", node.admin()), "check that the node has a certificate"),
     ] {
         let text = said(&flotilla(&["node", "ls", "--admin", &address], ""));
         assert!(text.contains(words), "{text}");
     }
     let text = said(&flotilla(&["topic", "ls", "-b", &node.admin().to_string()], ""));
-    assert!(text.contains("The Kafka port is 9092"), "{text}");
+    assert!(text.contains("Check the port (9092 by default)"), "{text}");
     let listeners = ["kafka", "admin", "peer", "amqp"].map(|name| format!("--{name}=127.0.0.1:0"));
     let text =
         said(&harness::feed(Command::new(binary()).args(["server", "--data"]).arg(&node.data).args(listeners), ""));

@@ -23,11 +23,11 @@ fn quotas_are_set_listed_and_removed() {
         ("--for-user ann producer_byte_rate=0", "from 1 to"),
         ("--for-user ann producer_byte_rate=fast", "a size"),
         ("--for-user ann controller_mutation_rate=NaN", "not NaN"),
-        ("--for-user ann max-channels=1 max-channels=2", "twice"),
+        ("--for-user ann max-channels=1 max-channels=2", "more than once"),
         ("--for-user ann max-channels=-1", "quota rm"),
         ("--for-user ann producer-byte-rate=1K", "use producer_byte_rate"),
-        ("--for-user ann max-queues=1", "no quota of user 'ann'"),
-        ("--for-user ann --ip ::1 connection_creation_rate=1", "or for an address"),
+        ("--for-user ann max-queues=1", "not a valid quota for user 'ann'"),
+        ("--for-user ann --ip ::1 connection_creation_rate=1", "must apply to exactly one of"),
         ("--vhost gone max-queues=1", "no virtual host 'gone'"),
     ] {
         sh.refuses(&format!("flotilla quota set {words}"), why);

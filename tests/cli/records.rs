@@ -29,7 +29,7 @@ fn input_is_read_as_it_was_meant() {
     assert_eq!([&json["value"], &json["value_encoding"]], ["//4NCgoACg==", "base64"]);
 
     sh.refuses("flotilla topic produce t 'hi there'", "echo 'hi there' | flotilla topic produce t");
-    sh.refuses(r"printf 'a\rb\r' | flotilla topic produce t", r"give -D '\r'");
+    sh.refuses(r"printf 'a\rb\r' | flotilla topic produce t", r"use -D '\r'");
     sh.refuses("flotilla topic produce t -p 4", "has no partition 4");
     sh.says("seq 500 | flotilla topic produce t", "500 records");
     // The broker refuses the first size, the command the second.
@@ -72,7 +72,7 @@ fn kcats_options_do_what_they_do_in_kcat() {
     assert_eq!(sh.out("flotilla topic consume t -s 2 --until 4 -f %o"), "23");
     assert_eq!(sh.out("flotilla topic consume t -s 1h -e -f %o"), "012345");
     assert_eq!(sh.out("flotilla topic consume t -o end -e; flotilla topic consume t -o e@1700000000000"), "");
-    sh.refuses("flotilla topic consume t -e -f %q", "%q is not known");
+    sh.refuses("flotilla topic consume t -e -f %q", "unknown placeholder %q");
     sh.refuses("flotilla topic ls -o beginning", "possible values: table, json");
     sh.cluster.stop();
 }

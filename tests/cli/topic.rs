@@ -84,6 +84,6 @@ fn two_replicas_are_warned_of_until_one_command_raises_them() {
     let listed = json(&ok(&["topic", "ls", "-o", "json", "-b", &bootstrap], ""));
     assert_eq!([0, 1, 2].map(|row| listed[row]["replication"].as_u64()), [3, 3, 1].map(Some));
     let warned = health()["warnings"].to_string();
-    assert!(!warned.contains("two replicas") && warned.contains("only replica of topic single"), "{warned}");
+    assert!(!warned.contains("two replicas") && warned.contains("only one replica of topic single"), "{warned}");
     cluster.stop();
 }

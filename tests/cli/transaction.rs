@@ -53,7 +53,7 @@ fn the_tools_read_around_transactions_and_abort_one() {
     records_are_labelled(&sh);
     the_open_transaction_is_named(&sh);
 
-    sh.refuses("flotilla transaction abort nobody", "there is no such transactional id");
+    sh.refuses("flotilla transaction abort nobody", "the transactional id does not exist");
     sh.refuses("flotilla transaction abort till-1", "no transaction is open");
     sh.says("flotilla transaction abort till/2 --dry-run", "would abort the transaction of till/2 in 2 partitions");
     sh.says("flotilla transaction describe till/2", "Ongoing");
@@ -76,7 +76,7 @@ fn a_leader_without_a_majority_reports_nothing(sh: &mut Shell) {
     sh.cluster.kill(2);
     sh.cluster.kill(3);
     sh.awaits(&format!("{curl}/metrics | grep -cF 'flotilla_open_transactions{{'"), "0");
-    sh.awaits(&format!("{curl}/v1/topics/spread/transactions"), "transactions may be missing: no leader answers");
+    sh.awaits(&format!("{curl}/v1/topics/spread/transactions"), "transactions may be missing: no leader responded");
 }
 
 fn lag_from(sh: &Shell, offset: i64) -> i64 {
@@ -119,7 +119,7 @@ fn the_open_transaction_is_named(sh: &Shell) {
     sh.refuses("flotilla transaction describe nobody", "there is no transactional id \"nobody\"");
     assert_eq!(sh.out("flotilla --complete transaction abort"), "till/2\n");
 
-    sh.says("flotilla queue describe jobs", "transaction till/2 has held up the readers of queue jobs at offset 0");
+    sh.says("flotilla queue describe jobs", "transaction till/2 has blocked the consumers of queue jobs at offset 0");
     let held = &parsed(&sh.out("flotilla topic describe orders -o json"))["transactions"][0];
     assert_eq!((&held["transactional_id"], &held["last_stable_offset"]), (&json!("till/2"), &json!(4)));
 
@@ -152,7 +152,7 @@ fn a_transaction_is_a_finding_after_half_of_its_timeout() {
         }
 
         let health = ok(&["cluster", "health", "--wait", "--admin", &admin.to_string(), "-o", "json"], "");
-        let words = ["transaction sink has held up the readers of topic orders-0", "flotilla transaction abort sink"];
+        let words = ["transaction sink has blocked the consumers of topic orders-0", "flotilla transaction abort sink"];
         assert_eq!(words.map(|words| health.contains(words)), [is_long; 2], "{health}");
         let sample = "flotilla_long_transaction_seconds{transactional_id=\"sink\",topic=\"orders\"}";
         assert_eq!(http::ask(admin, "/metrics").1.contains(sample), is_long);

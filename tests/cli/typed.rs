@@ -10,7 +10,7 @@ fn a_slip_is_refused_and_what_is_understood_is_said() {
     sh.says("flotilla policy set p ^none expires=1w; flotilla policy list | grep none", " expires=604800000");
     sh.says("flotilla topic alter jobs -c retention.ms=3d", "retention.ms=259200000 (3 days)");
     sh.says("flotilla topic describe jobs", " 259200000 ");
-    sh.refuses("flotilla topic create t --set retention.ms=1M", "may be minutes or months");
+    sh.refuses("flotilla topic create t --set retention.ms=1M", "could mean minutes or months");
     sh.refuses("flotilla queue declare q -a message-ttl=60000", "did you mean x-message-ttl?");
     sh.refuses("flotilla queue declare q -a x-max-lenght=5", "did you mean x-max-length?");
     sh.refuses("flotilla exchange declare e -a alternate_exchange=x", "did you mean alternate-exchange?");
@@ -42,9 +42,9 @@ fn a_misspelt_name_is_warned_of_and_a_right_one_is_not() {
     // A line with a gap, then what fills it wrongly, the warning, and what fills it rightly.
     for [line, wrong, warning, right] in [
         ["group reset _ -t orders --to 0", "readerz", "group readerz is new to topic orders", "readers"],
-        ["topic produce _", "orderz", "there was no topic orderz", "orders"],
+        ["topic produce _", "orderz", "topic orderz did not exist", "orders"],
         ["topic consume orders -n 0 -G _", "reader", "group reader is new to topic orders", "readers"],
-        ["topic alter orders --unset _", "retention", "a topic has no config retention", "retention.ms"],
+        ["topic alter orders --unset _", "retention", "retention is not a topic config", "retention.ms"],
         ["queue unbind amq.topic jobs -k _", "b", "with the key \"b\"; other keys are [\"a\"]", "a"],
         ["exchange unbind amq.topic dead -k a -a _", "n=2", "with the key \"a\" and these arguments", "n=1"],
         ["queue ls --vhost _", "shob", "there is no virtual host \"shob\"", "shop"],

@@ -35,8 +35,8 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     sh.cluster.kill(3);
     sh.awaits("flotilla group ls && echo complete", "complete");
     sh.awaits("flotilla group ls", " 20+? ");
-    sh.awaits("flotilla group describe g 2>&1", "warning: no leader answers for 1 partition");
-    sh.awaits("flotilla connection ls 2>&1", "warning: node 3 does not answer");
+    sh.awaits("flotilla group describe g 2>&1", "warning: no leader responded for 1 partition");
+    sh.awaits("flotilla connection ls 2>&1", "warning: node 3 did not respond");
     sh.awaits("flotilla connection close 127.0.0.1:1 2>&1 || true", "there is no connection 127.0.0.1:1");
     shows(admin, "/v1/groups/g", "\"lag_partial\":true");
     sh.awaits("flotilla consumer ls t | tr -s ' '", "\ng kafka_group t topic / 0 20+? - ");
@@ -44,11 +44,11 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     shows(admin, "/console/topics", "lag 20+?");
 
     sh.cluster.kill(2);
-    let all_shards = r"flotilla group ls 2>&1 | grep -E 'missing: no leader answers for ([0-9]+) of \1 '";
+    let all_shards = r"flotilla group ls 2>&1 | grep -E 'missing: no leader responded for ([0-9]+) of \1 '";
     sh.awaits(all_shards, "warning: groups may be missing");
     assert_eq!(sh.out("flotilla group ls -o json || echo $?"), "[]\n3\n");
     sh.awaits("flotilla queue ls | tr -s ' '", "jobs jobs - ? ? ? ? ? ? ");
-    sh.says("flotilla queue ls", "warning: no leader answers for 1 queue");
+    sh.says("flotilla queue ls", "warning: no leader responded for 1 queue");
     sh.awaits("flotilla consumer ls | tr -s ' '", "\njobs queue jobs queue / ? ? ? ? -\n");
     assert_eq!(totals(admin), json!({ "queues_down": 1 }));
     shows(admin, "/console/groups", "Groups may be missing");

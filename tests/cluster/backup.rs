@@ -58,7 +58,7 @@ fn any_missing_or_changed_file_is_found_and_nothing_is_overwritten() {
     refused(&backup, "copy is not empty");
     refused("restore copy .", "node-1 is not empty");
     refused("restore copy new --node-id 2 --cluster-id new", "from 1 to 1");
-    refused(&format!("restore copy new --cluster-id={}", cluster_id(&source)), "choose a new one");
+    refused(&format!("restore copy new --cluster-id={}", cluster_id(&source)), "choose a new --cluster-id");
     let files: Vec<_> = fs::read_dir(home.join("copy")).unwrap().map(Result::unwrap).collect();
     assert!(files.len() >= 5, "{files:?}");
     for file in files {

@@ -41,7 +41,7 @@ const STATES: [State; 10] = [
     State { name: "a link is cut", enter: |servers| servers.proxy.set(&[(2, 3), (3, 2)], CUT),
         is_ready: true, exit: 1, words: "2 and 3 cannot reach each other", findings: "link_cut", alerts: "LinkCut" },
     State { name: "node 1 is cut off", enter: cut_off,
-        is_ready: false, exit: 1, words: "majority is gone", findings: "leaderless no_controller no_majority node_down node_unready", alerts: "NodeDown NodeUnready UnderReplicated" },
+        is_ready: false, exit: 1, words: "controller quorum is lost", findings: "leaderless no_controller no_majority node_down node_unready", alerts: "NodeDown NodeUnready UnderReplicated" },
     State { name: "a node is drained", enter: drain,
         is_ready: true, exit: 0, words: "3 is drained", findings: "", alerts: "" },
     State { name: "a node is dead", enter: |servers| servers.node(3).kill(),
@@ -49,11 +49,11 @@ const STATES: [State; 10] = [
     State { name: "a disk is full", enter: fill_disk,
         is_ready: true, exit: 1, words: "disk of node 1 is nearly full", findings: "disk_low", alerts: "DiskFull" },
     State { name: "a topic has one replica", enter: add_scratch_topic,
-        is_ready: true, exit: 0, words: "only replica of topic scratch", findings: "one_replica", alerts: "" },
+        is_ready: true, exit: 0, words: "only one replica of topic scratch", findings: "one_replica", alerts: "" },
     State { name: "the only replica is dead", enter: |servers| servers.node(3).kill(),
         is_ready: true, exit: 1, words: "1 partition has no leader", findings: "leaderless node_down one_replica under_replicated", alerts: "NodeDown OfflinePartition UnderReplicated" },
     State { name: "the majority is dead", enter: |servers| servers.node(2).kill(),
-        is_ready: false, exit: 1, words: "majority is gone", findings: "leaderless no_controller no_majority node_down node_unready one_replica", alerts: "NoController NoMajority NodeDown OfflinePartition" },
+        is_ready: false, exit: 1, words: "controller quorum is lost", findings: "leaderless no_controller no_majority node_down node_unready one_replica", alerts: "NoController NoMajority NodeDown OfflinePartition" },
 ];
 
 fn found(servers: &mut Servers) {
@@ -122,7 +122,7 @@ fn check(servers: &Servers, state: &State, last_scrapes: &mut [String]) -> Resul
     let health: Value = serde_json::from_str(&health).map_err(|_| health.clone())?;
     let lines =
         ["problems", "warnings", "notes"].into_iter().flat_map(|list| health[list].as_array().into_iter().flatten());
-    let first = lines.filter_map(Value::as_str).find(|line| !line.contains("standing still")).unwrap_or_default();
+    let first = lines.filter_map(Value::as_str).find(|line| !line.contains("stalls repeatedly")).unwrap_or_default();
     expect(first, &(first.contains(state.words) && first.is_empty() == state.words.is_empty()), &true)?;
 
     let page = http::ask(admin, "/").1;
@@ -207,7 +207,7 @@ fn health_names_a_stranger_at_the_address_of_a_node() {
     servers.node(3).environment.insert("FLOTILLA__ADVERTISE__ADMIN", first.clone());
     servers.start_all();
     servers.ready_within(READY_WITHIN);
-    let words = format!("node 1 answers at {first}, the address of node 3");
+    let words = format!("node 1 responds at {first}, the address of node 3");
     within(READY_WITHIN, || match flotilla(&servers, "cluster health -o json") {
         (1, health) if health.contains(&words) => Ok(()),
         (_, health) => Err(health),

@@ -40,7 +40,7 @@ fn from_one_node_to_five_and_back() {
     done(&servers, "cluster can-stop 1 --ignore-unavoidable --wait");
     let refused = tell(&servers, "node drain 1", "").expect_err("a topic has its only replica there");
     assert!(refused.contains("--force") && refused.contains("topic alter"), "{refused}");
-    assert!(done(&servers, "node drain 1 --force --watch").contains("stops while node 1 is away"));
+    assert!(done(&servers, "node drain 1 --force --watch").contains("is unavailable while node 1 is down"));
     done(&servers, "node undrain 1");
 
     for id in (2..=5).rev() {

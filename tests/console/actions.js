@@ -146,8 +146,8 @@ run({
     await act(t, "Create exchange", { name: "work" }, "direct exchange work", exists("exchanges", "work"), false, true);
     await act(t, "Bind", binding, "Adds this binding", bindings, 0, 1);
     const message = { key: "new", headers: "a=b", body: "job", "properties.priority": "3", "properties.expiration": "1h" };
-    await act(t, "Publish", message, "into 1 queue", jobs, 0, 1);
-    await act(t, "Purge", null, "Drops 1 message", jobs, 1, 0);
+    await act(t, "Publish", message, "message to 1 queue", jobs, 0, 1);
+    await act(t, "Purge", null, "Deletes 1 message", jobs, 1, 0);
     await act(t, "Seek", { position: "earliest" }, "to offset 0", jobs, 0, 1);
     const { content, properties } = await t.channel.get("jobs", { noAck: true });
     const { headers, priority, expiration, deliveryMode } = properties;
@@ -181,7 +181,7 @@ run({
 
   async "three clicks tell why messages died, and either queue redrives them"({ open, click, sees, rows, reloading, channel }) {
     await open("");
-    await sees("emails.dead holds 3 dead letters");
+    await sees("emails.dead contains 3 dead letters");
     await click("See why");
     await sees("rejected by a consumer in emails");
     await click("Redrive");
@@ -217,7 +217,7 @@ run({
     await becomes(values, ["open void"]);
 
     await t.click("Transactions");
-    await becomes(async () => (await t.rows("Where readers wait")).map((row) => row.slice(0, 2)), [["receipts-0", "<till>"]]);
+    await becomes(async () => (await t.rows("Partitions blocked by open transactions")).map((row) => row.slice(0, 2)), [["receipts-0", "<till>"]]);
     const state = async () => (await v1("transactions?all=true"))[0].state;
     await act(t, "Abort", null, "open transaction in 1 partition", state, "Ongoing", "CompleteAbort");
     await t.sees("No partition has an open transaction");
@@ -230,7 +230,7 @@ run({
   async "drain, undrain and rebalance"(t) {
     const first = (field) => async () => (await v1("nodes"))[0][field];
     await t.open("");
-    await act(t, "Drain", null, "Node 1 hands over", first("duty"), "serving", "drained");
+    await act(t, "Drain", null, "Node 1 transfers", first("duty"), "serving", "drained");
     await t.sees("finished", t.page.locator("section", { hasText: "Drain node 1" }));
     await t.click("Overview");
     await act(t, "Undrain", null, "may lead partitions", first("duty"), "drained", "serving");

@@ -110,7 +110,7 @@ run({
   async "each of these pages fits a wide and a narrow window, light and dark"({ page, open }) {
     for (const path of PAGES) {
       await becomes(async () => (await open(path)).status(), 200);
-      await fits(page, `kinds-${path}`, "whoever reaches this port");
+      await fits(page, `kinds-${path}`, "anyone who can reach this port");
     }
   },
 
@@ -147,7 +147,7 @@ run({
     assert.equal(await card("Archive").count(), 0);
     const put = { method: "PUT", headers: { "content-type": "application/json" }, body: '{"every_ms": 10000}' };
     assert.equal((await fetch(`http://${nodes[0].admin}/v1/archive`, put)).status, 200);
-    await sees("a point every 10s, kept for 7d", card("Archive"));
+    await sees("a recovery point every 10s, kept for 7d", card("Archive"));
     await sees(/^\d+ seconds?$/, card("Archive"));
     await fits(page, "archive", "last point");
   },

@@ -59,11 +59,11 @@ run({
     for (const node of range(3)) {
       await open("queue?queue=emails", node);
       await becomes(() => page.locator(".figures dd").allInnerTexts(), ["32", "5", "4", "3", "1"]);
-      await becomes(async () => (await rows("Messages"))[0].slice(0, 3), ["3", "unacknowledged", "held by mailer"]);
+      await becomes(async () => (await rows("Messages"))[0].slice(0, 3), ["3", "unacknowledged", "delivered to mailer"]);
     }
     const strip = () => page.locator(".strip rect").evaluateAll((all) => all.map((it) => it.classList[0][0]).join(""));
     await becomes(strip, `sssuuuuu${"r".repeat(32)}dddd`);
-    await sees("Dead letters went to emails.dead");
+    await sees("Dead letters were sent to emails.dead");
     await sees("3 messages in the dead-letter queue emails.dead");
     await sees("order.*", card("Bindings"));
     await page.locator(".strip a").last().click();
@@ -81,7 +81,7 @@ run({
     await click("audit");
     await becomes(async () => (await rows("Messages"))[0]?.slice(0, 2), ["20", "unread"]);
     await sees("user20@example.org", card("Messages"));
-    await sees("delivery.limit", card("Rules"));
+    await sees("delivery.limit", card("Settings"));
     await click("Next");
     await becomes(async () => (await rows("Messages")).map(([offset]) => offset), range(9).map((index) => `${35 + index}`));
   },
@@ -124,8 +124,8 @@ run({
     await sees(MARKUP);
     assert.equal(await page.getByText("needle").count(), 1);
     await page.locator("tr", { hasText: "fresh" }).getByRole("link").click();
-    await sees("fresh", card("As Kafka sees it"));
-    await sees("header kafka.key", card("As AMQP sees it"));
+    await sees("fresh", card("Kafka view"));
+    await sees("header kafka.key", card("AMQP view"));
   },
 
   async "a body is JSON, text or hex, and is copied and downloaded as it is"(t) {
@@ -161,7 +161,7 @@ run({
 
   async "a dead letter tells its deaths, and its queue has a red cell"({ page, open, rows, reloading }) {
     await open("record?topic=emails.dead");
-    const deaths = async () => (await rows("Deaths")).map((row) => row.toSpliced(3, 1));
+    const deaths = async () => (await rows("Dead-letter history")).map((row) => row.toSpliced(3, 1));
     const death = ["emails", "rejected by a consumer", "1", "default", "emails"];
     await reloading(async () => assert.deepEqual(await deaths(), [death]));
     await open("queues");
@@ -173,7 +173,7 @@ run({
       await eventually(() => v1(`groups/idle-${number}/reset`, { topic: "orders", position: "0" }));
     }
     await open("");
-    const order = /emails.dead holds 3 dead letters.*3 groups are behind and have no consumer/s;
+    const order = /emails.dead contains 3 dead letters.*3 groups are behind and have no consumer/s;
     await eventually(async () => assert.match(await page.innerText(".findings"), order));
     await page.locator(".plain summary", { hasText: "3 groups are behind and have no consumer" }).click();
     await page.waitForResponse(address(""));
@@ -189,7 +189,7 @@ run({
     await eventually(async () => assert((await rows()).some(([, protocol]) => protocol === "kafka")));
     await open("connections?q=amqp");
     await click("node 1");
-    await sees(nodes[0].amqp, card("In the cluster"));
+    await sees(nodes[0].amqp, card("Cluster membership"));
     await sees("open files", card("Machine"));
     await open("connections?node=2&q=amqp");
     await sees("No connections found");
@@ -201,7 +201,7 @@ run({
   async "every page fits a wide and a narrow window, light and dark"({ page, open }) {
     for (const path of ["", ...PAGES]) {
       await becomes(async () => (await open(path)).status(), 200);
-      await fits(page, path, "whoever reaches this port");
+      await fits(page, path, "anyone who can reach this port");
     }
   },
 
@@ -297,7 +297,7 @@ run({
       "cursor?stream=emails&cursor=none": "has no cursor",
       "cursor?stream=orders&cursor=audit": "has 12 partitions",
       "queue?queue=emails&from=x": "not a valid number",
-      "queue?queue=emails&from=9223372036854775807": "No messages wait here",
+      "queue?queue=emails&from=9223372036854775807": "No messages to show",
       "queues?page=18446744073709551615": "emails",
       "record?topic=orders&offset=-9223372036854775808": "There is no record",
       "record?topic=__consumer_offsets": "There is no record",
@@ -309,16 +309,16 @@ run({
       "produce?topic=__consumer_offsets&step=plan": "is internal",
       "configure-topic?topic=orders&configs=colour=red&step=plan": "Unknown topic config name: colour",
       "configure-topic?topic=orders&configs=retention.hours=1&step=plan": "use retention.ms=3600000",
-      "publish?key=nowhere&step=plan": "No queue would get",
+      "publish?key=nowhere&step=plan": "cannot be routed to any queue",
       "node?node=9": "There is no node",
       "connection?connection=none": "There is no connection",
       "download?topic=orders&offset=999": "There is no record",
       "record?topic=orders&older=0": "There is no further record",
-      "records?topic=orders&older=x": "cannot be resumed",
-      "records?topic=orders&older=-9223372036854775808,9223372036854775807": "the newest first",
+      "records?topic=orders&older=x": "Invalid resume token",
+      "records?topic=orders&older=-9223372036854775808,9223372036854775807": ", newest first",
       "queues?sort=nothing": "emails",
       "configure-cluster?config=colour&step=plan": "colour",
-      "set-policy?name=p&pattern=(&step=plan": "no regular expression",
+      "set-policy?name=p&pattern=(&step=plan": "not a valid regular expression",
       "publish?key=emails&properties.priority=300&step=plan": "Property priority",
       "drain?node=9": "There is no node",
     };
@@ -344,14 +344,14 @@ run({
     await t.page.setExtraHTTPHeaders({ authorization: `Basic ${btoa("ann:of-ann")}` });
     await t.open("", 1);
     await t.click("Access");
-    await t.reloading(async () => assert.deepEqual((await t.rows("Refused")).map(([user]) => user), ["shop", "shop"]));
-    await t.sees("flotilla user grant shop --vhost=/ --read='^emails$|^blobs$'", t.card("Refused"));
-    await t.sees(`configure queue '${MARKUP}'`, t.card("Refused"));
-    for (const name of ["ACLs, for topics and groups", "Grants, for queues and exchanges"]) await t.sees(MARKUP, t.card(name));
+    await t.reloading(async () => assert.deepEqual((await t.rows("Denied requests")).map(([user]) => user), ["shop", "shop"]));
+    await t.sees("flotilla user grant shop --vhost=/ --read='^emails$|^blobs$'", t.card("Denied requests"));
+    await t.sees(`configure queue '${MARKUP}'`, t.card("Denied requests"));
+    for (const name of ["ACLs (topics and groups)", "Vhost permissions (queues and exchanges)"]) await t.sees(MARKUP, t.card(name));
 
     for (const [kind, name, answer] of [
-      ["topic", "orders", /^No.*flotilla acl allow shop read --topic=orders/s],
-      ["group", MARKUP, /^Yes.*allow User:shop to read group/s],
+      ["topic", "orders", /^Denied.*flotilla acl allow shop read --topic=orders/s],
+      ["group", MARKUP, /^Allowed.*allow User:shop to read group/s],
     ]) {
       await t.fill({ user: "shop", name });
       await t.page.selectOption("select[name=operation]", "read");
@@ -360,17 +360,17 @@ run({
       await eventually(async () => assert.match(await t.page.innerText("main .notice[role=status]"), answer));
     }
     assert.equal(await t.page.locator(".injected").count(), 0);
-    await fits(t.page, "access", "The cluster is closed");
+    await fits(t.page, "access", "Authorization is enabled (mode: closed)");
     await secure("acls/mode", { mode: "open" });
   },
 
   async "a page whose node dies says so and leads to the others"({ open, click, sees }) {
     await open("topics", 2);
     process.kill(nodes[2].pid, "SIGKILL");
-    await sees("Node 3 does not answer");
+    await sees("Node 3 is not responding");
     await click("Open node 1");
-    await sees("Node 3 is missing");
-    await sees("a node or a leader did not answer");
+    await sees("Node 3 is unreachable");
+    await sees("a node or a leader did not respond");
     await click("Show partitions");
     await sees("node 3: down");
   },

@@ -93,7 +93,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
         world.servers.start(id);
         await_refusal(&mut world, id, start);
         let said = world.servers.node(id).said(from);
-        assert!(said.contains("it is an old copy of itself"), "{start}: {said}");
+        assert!(said.contains("its data directory is an old copy"), "{start}: {said}");
         world.servers.node(id).kill();
     }
     world.check_cargo();
@@ -131,7 +131,7 @@ fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     world.servers.start_all();
     await_refusal(&mut world, id, "the first start");
     let said = world.servers.node(id).said(from);
-    assert!(said.contains("it is an old copy of itself"), "{said}");
+    assert!(said.contains("its data directory is an old copy"), "{said}");
     let read = world.ok(&["topic", "consume", "later", "--exit"], "");
     let mut read: Vec<&str> = read.lines().collect();
     read.sort_unstable();
@@ -195,7 +195,7 @@ fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
     if outcome != Outcome::NotMet {
         let said = world.servers.node(id).said(from);
         assert!(
-            said.contains(DAMAGE_SAID) || said.contains("lost what was synced"),
+            said.contains(DAMAGE_SAID) || said.contains("has lost synced writes"),
             "node {id} {outcome:?} without saying why: {said}"
         );
         world.check_cargo();

@@ -96,10 +96,10 @@ def check_operated(member: Member) -> None:
     reset = ("group", "reset", "workers", "--topic", "jobs", "--to")
     assert "has 1 member" in refusal(lambda: flotilla(*reset, "earliest"))
     assert "has 1 member" in refusal(lambda: flotilla("group", "rm", "workers"))
-    assert "its configs" in refusal(lambda: flotilla("cursor", "set", "jobs", "workers", "-p", "0", "pins=true"))
+    assert "change its settings" in refusal(lambda: flotilla("cursor", "set", "jobs", "workers", "-p", "0", "pins=true"))
     assert refusal(lambda: flotilla("cursor", "rm", "jobs", "workers", "-p", "0")).count("is a share group") == 1
 
-    assert flotilla("cursor", "redrive", "jobs", "workers", "--limit", "1").stdout.startswith("1 unread again\n1 stay")
+    assert flotilla("cursor", "redrive", "jobs", "workers", "--limit", "1").stdout.startswith("1 unread again\n1 not redriven")
     assert flotilla("cursor", "redrive", "jobs", "workers").stdout == "1 unread again\n"
     has_row("jobs", 1, 4, 2, 2)
 
@@ -225,7 +225,7 @@ def main() -> None:
             with closing(check_other_doors(clients)) as reader:
                 flotilla("backup", BACKUP)
             member.beat(0)
-            assert "share group workers was not moved" in flotilla("restore", BACKUP, "--topic=jobs", "--as=a").stderr
+            assert "cannot restore the offsets of share group workers" in flotilla("restore", BACKUP, "--topic=jobs", "--as=a").stderr
             check_operated(member)
         check_no_interest(clients)
         check_blocked(clients)

@@ -39,11 +39,11 @@ def check_restore_without_log(clients: Clients, backup: Path, stem: str) -> None
     """For a cluster in which no string was ever set."""
     restore = ("restore", str(backup), "--topic", Strings.NAME)
     flotilla(*restore, "--dry-run")
-    assert "leave out --as" in refusal(flotilla, *restore, "--as", "copy")
+    assert "omit --as" in refusal(flotilla, *restore, "--as", "copy")
     assert Strings.NAME not in str(http("GET", "/v1/topics"))
 
     flotilla(*restore)
     log = Strings(clients, stem)
     assert len(log.look().messages) == MESSAGES
-    assert "holds Redis strings" in refusal(flotilla, *restore)
+    assert "already contains Redis strings" in refusal(flotilla, *restore)
     log.append()

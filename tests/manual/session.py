@@ -34,7 +34,7 @@ PARTS = re.compile(
 COMMAND = re.compile(r"^\$ (.*<< EOF\n(?s:.*?)\nEOF|(?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.M)
 
 # A busy machine adds these lines to any output.
-DELAYS = re.compile(r"^waiting: .*(\n  .*)*|.* keeps standing still.*", re.M)
+DELAYS = re.compile(r"^waiting: .*(\n  .*)*|.* stalls repeatedly.*", re.M)
 IDS = re.compile(r"\b[0-9a-f]{16,}\b|\b\d{13}(?=-\d)|(?<!\S)[\w-]{22}(?![\w-])")
 FIGURE = r"\d+(?:[.,]\d+)*(?: ?(?:[KMGT]i)?B\b| ?(?:ms|s|m|h)\b)?"
 FIGURES = re.compile(rf"{FIGURE}(?:{FIGURE})*|\bnull\b|(?<!\S)[?-](?!\S)")

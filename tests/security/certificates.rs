@@ -90,7 +90,7 @@ fn new_certificate_files_are_used_without_a_restart_and_broken_ones_are_not() {
     broken.servers.start(1);
     until("the node gives up", || broken.servers.node(1).ended().is_some_and(|status| !status.success()));
     assert_has(&broken.node().said(0), "tls.certificate, tls.key or tls.client_ca: the key in");
-    assert_has(&broken.node().said(0), "node.pem belongs to no certificate in");
+    assert_has(&broken.node().said(0), "node.pem does not match any certificate in");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn an_expired_certificate_replaces_no_valid_one_and_is_a_finding_after_a_start()
     site.ok("cluster health");
 
     site.restart();
-    assert_has(&site.fails("cluster health"), "TLS clients refuse node 1");
+    assert_has(&site.fails("cluster health"), "TLS clients reject the certificate of node 1");
     let metrics = site.get(&Who::default(), "/metrics").body;
     assert_has(&metrics, "flotilla_findings{kind=\"certificate_invalid\",severity=\"problem\"} 1");
 
@@ -168,8 +168,8 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
 
     let unknown = issue(&site, "eve.pem", "-subj /CN=eve -addext subjectAltName=DNS:ann -CA client-ca.pem");
     site.get(&encrypted.showing(&unknown), "/v1/topics").expect(401);
-    assert_has(&amqp::refusal(external(&site, Some(&unknown))), "names no user");
-    assert_has(&amqp::refusal(external(&site, None)), "No certificate was shown");
+    assert_has(&amqp::refusal(external(&site, Some(&unknown))), "does not identify a user");
+    assert_has(&amqp::refusal(external(&site, None)), "The client certificate is missing");
     assert_eq!(nats_refusal(Some(&unknown)).unwrap(), nats::VIOLATION);
     assert_eq!(nats_refusal(None).unwrap(), nats::VIOLATION);
 

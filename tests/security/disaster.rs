@@ -37,7 +37,7 @@ fn the_last_node_of_a_closed_cluster_gives_back_all_that_it_had_synced() {
     assert_has(&old.fails(&format!("backup refused --partial {ANN}")), "--token-file");
     let backup = feed(&mut old.command(&format!("backup last --partial {OWNER}")), "");
     assert_eq!(backup.status.code(), Some(3), "{}", printed(&backup));
-    assert_has(&printed(&backup), "may hold unconfirmed writes");
+    assert_has(&printed(&backup), "may contain unacknowledged writes");
 
     let mut new = three_nodes();
     old.ok(&format!("restore last {}", new.servers.home.path().display()));
@@ -51,7 +51,7 @@ fn the_last_node_of_a_closed_cluster_gives_back_all_that_it_had_synced() {
 
     let line = format!("restore {} --topic feed --as plain --ca ca.pem --user bob", old.path("last").display());
     let without_role = printed(&feed(&mut new.command(&line), ""));
-    assert_has(&without_role, "returns as a plain topic");
+    assert_has(&without_role, "is restored as a plain topic");
     assert_has(&without_role, "role");
 }
 

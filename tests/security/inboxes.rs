@@ -67,8 +67,8 @@ fn the_script_allows_new_inboxes_and_ids_and_no_subject_that_was_not_used() {
     let script = site.as_owner("acl missing");
     assert_eq!(script.matches("# bob from").count(), 8, "{script}");
     assert_eq!(script.matches("# Warning: this rule covers the inboxes of all clients").count(), 1, "{script}");
-    assert_has(&script, "asks to read topic 'jobs.*'");
-    assert_has(&script, "asks to read topic 'alerts.>'");
+    assert_has(&script, "tried to read topic 'jobs.*'");
+    assert_has(&script, "tried to read topic 'alerts.>'");
     run_in_a_shell(&site, &script);
     site.as_owner("acl mode closed");
 
@@ -81,7 +81,7 @@ fn the_script_allows_new_inboxes_and_ids_and_no_subject_that_was_not_used() {
     publish(&mut bob, &["orders.1000", own.as_str()]).unwrap();
     assert_has(&publish(&mut bob, &["orders.all"]).unwrap_err(), "Permissions Violation");
     publish(&mut early, &["anything"]).unwrap();
-    assert_has(&site.as_owner("acl missing"), "worker from 127.0.0.1 asks to read topic '>'");
+    assert_has(&site.as_owner("acl missing"), "worker from 127.0.0.1 tried to read topic '>'");
 }
 
 #[test]
@@ -128,8 +128,8 @@ fn consumers_with_made_up_names_get_a_reason_and_no_rule() {
     }
 
     let script = site.as_owner("acl missing");
-    assert_eq!(script.matches("asks to read group").count(), 2, "{script}");
-    assert_has(&script, "# Warning: the client makes these names up");
+    assert_eq!(script.matches("tried to read group").count(), 2, "{script}");
+    assert_has(&script, "# Warning: the client generates these consumer names");
     run_in_a_shell(&site, &script);
     site.fails(&format!("acl check bob read --group crew_billing {OWNER}"));
 }

@@ -156,7 +156,7 @@ fn a_virtual_host_has_subjects_and_streams_of_its_own() {
     site.add_user("ann", "none");
     site.as_owner("vhost add shop");
     let [mut at_root, mut at_shop] = ["ann", "shop:ann"].map(|name| enter(node, name).unwrap());
-    assert_has(&enter(node, "absent:ann").err().unwrap(), "no virtual host absent");
+    assert_has(&enter(node, "absent:ann").err().unwrap(), "Virtual host absent does not exist");
 
     let mut listeners = ["/:ann", "shop:ann"].map(|name| enter(node, name).unwrap());
     for listener in &mut listeners {

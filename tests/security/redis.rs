@@ -58,7 +58,7 @@ fn the_redis_port_obeys_the_switches_for_logins_and_tls() {
     let stranger = |commands: &str| send(&mut cli(site.node().redis()), commands);
 
     assert_eq!(stranger("XLEN feed"), "(integer) 0\n");
-    assert_has(&stranger("FLUSHALL"), "flushing is turned off");
+    assert_has(&stranger("FLUSHALL"), "FLUSHALL and FLUSHDB are disabled");
     for switch in ["tls", "login"] {
         let listed = site.fails(&format!("{switch} require --dry-run {OWNER}"));
         assert_has(&listed, "ANONYMOUS from 127.0.0.1, at the redis port of node 1");

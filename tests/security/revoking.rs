@@ -44,7 +44,7 @@ fn a_revocation_through_another_node_ends_what_is_under_way_and_names_a_node_tha
     let ways = [leader.id, followers[1].id].map(|other| [(other, cut_off.id), (cut_off.id, other)]);
     site.servers.proxy.set(&ways.concat(), Weather { cut: true, ..Weather::default() });
     let said = site.ok(&format!("user revoke ann --admin {} --user bob", leader.admin()));
-    assert_has(&said, &format!("until they have caught up: {}\n", cut_off.id));
+    assert_has(&said, &format!("until they catch up: {}\n", cut_off.id));
     site.servers.proxy.heal();
     assert_has(&idle.end(), "320 CONNECTION_FORCED - access to vhost '/' refused for user 'ann'");
     assert_eq!(idle_at_nats.receive().unwrap_err(), nats::REVOKED);

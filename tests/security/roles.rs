@@ -140,7 +140,7 @@ fn check_rows(site: &Site, rows: &[Row], who: &Who, refusal: u16, admits: impl F
 }
 
 fn has_reached_its_handler(answer: &Answer) -> bool {
-    let is_unknown = ["no such page", "has no page", "is no page"].iter().any(|words| answer.body.contains(words));
+    let is_unknown = ["no such page", "has no endpoint", "is no page"].iter().any(|words| answer.body.contains(words));
     !is_unknown && ![NO_ANSWER, 401, 403, 405].contains(&answer.status)
 }
 

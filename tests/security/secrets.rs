@@ -42,7 +42,7 @@ fn no_log_page_error_or_anonymous_backup_holds_a_password_a_token_or_a_key() {
     let config = feed(print_config.envs(&site.node().environment), "").stdout;
     outputs.push(("--print-config", String::from_utf8(config).unwrap()));
     outputs.push(("commands", site.ok("user ls --user ann") + &site.ok("tls status --user ann")));
-    assert_has(&site.ok("backup anonymous"), "the backup lacks the users");
+    assert_has(&site.ok("backup anonymous"), "the backup does not include the users");
     outputs.push(("the anonymous backup", text_below(&site.path("anonymous"))));
     site.ok("backup full --user ann");
     outputs.push(("contexts", contexts(&site)));
@@ -139,7 +139,7 @@ fn pages(site: &Site, admin: &Who) -> String {
     let answers = calls.chunks(10).flat_map(|calls| admin.call_all(site.node().admin(), calls));
     let pages: String =
         answers.inspect(|answer| assert_ne!(answer.status, NO_ANSWER)).map(|answer| answer.body).collect();
-    for part in ["flotilla_certificate_days_left", "SCRAM-SHA-512", "BEGIN CERTIFICATE", "You are <b>ann</b>"] {
+    for part in ["flotilla_certificate_days_left", "SCRAM-SHA-512", "BEGIN CERTIFICATE", "Logged in as <b>ann</b>"] {
         assert!(pages.contains(part), "no page has {part}");
     }
     pages
@@ -185,9 +185,9 @@ fn a_full_backup_restores_users_rules_ca_and_switches_and_dev_runs_on_it() {
     site.ok("backup full --ca ca.pem --user ann");
     assert_has(&site.ok("restore anonymous --dry-run"), "no users and no CA");
 
-    assert_has(&site.ok("restore full closed"), "also those removed or changed since");
+    assert_has(&site.ok("restore full closed"), "even if they were removed or changed later");
     let closed = Dev::start(&site, "closed");
-    assert_has(&site.read("closed.log"), "this cluster requires TLS or logins");
+    assert_has(&site.read("closed.log"), "this cluster requires TLS or authentication");
     assert!(!kafka::serves_strangers(closed.kafka));
     let switches = ann.call(closed.admin, Call::new("GET", "/v1/security", "")).json();
     assert!(switches["tls_required"] == true && switches["login_required"] == true, "{switches}");

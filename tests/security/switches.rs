@@ -16,7 +16,7 @@ fn requiring_tls_lists_plain_clients_first_and_the_node_token_undoes_it() {
 
     let mut kept = guest(Amqp::encrypted(node.amqp(), &ca, None)).unwrap();
     site.ok("queue declare jobs --ca ca.pem");
-    assert_has(&site.as_owner("tls require --dry-run"), "would refuse nobody");
+    assert_has(&site.as_owner("tls require --dry-run"), "would not reject any client");
     site.add_user("ann", "admin");
     assert_has(&site.fails("tls require --user ann"), "User:ann from 127.0.0.1, at the admin port");
 
@@ -55,7 +55,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     site.ok("queue declare jobs --user ann");
     site.ok("topic ls --user ann");
     site.get(&Who::default(), "/console/console.css").expect(200);
-    assert_has(&site.ok("login require --dry-run --user ann"), "would refuse nobody");
+    assert_has(&site.ok("login require --dry-run --user ann"), "would not reject any client");
 
     let guest = log_in("guest", "guest").unwrap();
     assert!(kafka::serves_strangers(node.kafka()));
@@ -67,7 +67,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     assert_eq!(kept.round_trip("jobs", "job").unwrap(), "job");
     assert_has(&amqp::refusal(log_in("guest", "guest")), "Login was refused");
     assert!(!kafka::serves_strangers(node.kafka()));
-    assert_has(&site.fails("queue ls"), "log in with --user");
+    assert_has(&site.fails("queue ls"), "authenticate with --user");
 
     // The last administrator leaves. A restart forgets no switch, and ends the old token.
     site.ok("user rm ann --user ann");

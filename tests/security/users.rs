@@ -34,15 +34,15 @@ fn users_come_from_the_file_from_definitions_and_from_the_management_api() {
         { "name": "old", "password_hash": HASH, "hashing_algorithm": "rabbit_password_hashing_md5", "tags": "" },
     ]});
     let import = |who: &Who, document: &Value| site.send(who, "POST", "/api/definitions", &document.to_string()).body;
-    assert_has(&import(&Who::user("filed"), &moved), "only an administrator's import takes users");
+    assert_has(&import(&Who::user("filed"), &moved), "only an administrator can import users");
     assert_eq!(names(&site), ["ann"]);
     let report = import(&ann, &moved);
-    assert_has(&report, "guest is never taken over");
-    assert_has(&report, "rabbit_password_hashing_md5 is not taken");
+    assert_has(&report, "guest is never imported");
+    assert_has(&report, "rabbit_password_hashing_md5 is not supported");
     assert_eq!(names(&site), ["ann", "moved"]);
 
     assert_has(&site.ok("user adopt --user ann"), "adopted filed\n");
-    assert_has(&site.ok("user adopt --user ann"), "no user that the cluster lacks");
+    assert_has(&site.ok("user adopt --user ann"), "no new users to import");
     site.as_owner("login require --force");
     assert_eq!(site.get(&Who::user("filed"), "/api/whoami").json()["tags"], json!(["operator"]));
     assert_eq!(site.get(&Who::user("filed"), "/api/definitions").json()["users"], json!([]));
@@ -84,7 +84,7 @@ fn only_an_administrators_import_takes_permissions() {
 
     // The operator has no grant in `/`, and gets that of a creator in the new virtual host.
     let report = import(&otto);
-    assert_has(&report, "only an administrator's import takes permissions");
+    assert_has(&report, "only an administrator can import permissions");
     assert_has(&report, "configure access to queue 'jobs' in vhost '/' refused for user 'otto'");
     assert_eq!(of_otto("permissions")[0]["read"], ".*");
     assert_eq!(of_otto("topic-permissions"), json!([]));

@@ -40,7 +40,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ("queue", "bad", "shop", "x-overflow"),
         ("queue", "queues[4]", "shop", "`name`"),
         ("binding", "amq.topic -> bad (k)", "shop", "no queue 'bad'"),
-        ("limit", "limits", "shop", "no limit"),
+        ("limit", "limits", "shop", "unknown limit"),
         ("user", "ann", "", "only an administrator"),
         ("permission", "ann", "shop", "only an administrator"),
     ];
@@ -122,7 +122,7 @@ async fn files_are_read_as_they_were_saved_or_refused_with_the_cause() {
     }
     for (file, why) in [
         (&b"{\n\"vhosts\": [{\"name\": \"gr\xf6\xdfe\"}]}"[..], "line 2 is not UTF-8"),
-        (br#"{"queues": [{"name": "a"}], "queues": []}"#, "'queues' comes a second time"),
+        (br#"{"queues": [{"name": "a"}], "queues": []}"#, "duplicate key 'queues'"),
         (br#"{"queues": []} {"queues": []}"#, "trailing characters"),
         (br#"[{"name": "a"}]"#, "expected definitions such as"),
     ] {
@@ -193,10 +193,10 @@ async fn the_streams_of_redis_and_nats_keep_their_kind_and_stay_out_of_the_lists
 
     for (row, why) in [
         (json!({ "name": "audit", "kind": "redis_stream" }), "is a queue, not a Redis stream"),
-        (of_nats("SHOP", "jetstream_stream", "store.>"), "other subjects or limits"),
+        (of_nats("SHOP", "jetstream_stream", "store.>"), "different subjects or limits"),
         (of_nats("OTHER", "jetstream_stream", "shop.eu"), "overlap"),
         (of_nats("SPY", "jetstream_stream", "_INBOX.>"), "overlaps"),
-        (of_nats("a.b", "jetstream_stream", "free"), "has no blank"),
+        (of_nats("a.b", "jetstream_stream", "free"), "must not contain whitespace"),
     ] {
         let (status, reason) = import(&target, &json!({ "flotilla_streams": [row] })).await;
         assert!(status == 400 && reason.contains(why), "{reason}");

@@ -98,7 +98,7 @@ async fn a_connection_over_the_limit_is_refused_with_the_reason() {
     .await;
     let (kafka, amqp) = (node.client().await, Frames::channel(&node).await);
     let mut refused = Frames::open(&node).await;
-    assert!(refused.closed(530).await.contains("no place for another connection, 2 are open"));
+    assert!(refused.closed(530).await.contains("no place for another connection: its limit of 2 connections"));
     assert!(node.client().await.is_closed().await, "places of all protocols are the same");
     drop((kafka, amqp));
     until("a place", async || {

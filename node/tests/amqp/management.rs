@@ -156,7 +156,7 @@ async fn definitions_are_taken_in_and_given_out() {
             json!({ "policies": [{ "name": "far", "pattern": "", "definition": { "federation-upstream": "a" } }] }),
             "federation",
         ),
-        (json!({ "parameters": [{ "name": "limits" }] }), "no parameters"),
+        (json!({ "parameters": [{ "name": "limits" }] }), "parameters are not supported"),
         (json!({ "vhosts": [{ "name": "" }] }), "needs a name"),
         (
             json!({ "queues": [{ "name": "q", "durable": true, "auto_delete": false, "arguments": { "x-overflow": 1 } }] }),

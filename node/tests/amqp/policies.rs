@@ -72,10 +72,10 @@ async fn a_policy_changes_queues_that_live_and_what_they_bury() {
 async fn policies_are_refused_listed_and_go_through_definitions() {
     let node = start().await;
     let refused = [
-        (json!({ "pattern": "(", "definition": {} }), "is no regular expression"),
-        (json!({ "pattern": "q", "definition": { "max-lenght": 1 } }), "'max-lenght': is not known"),
+        (json!({ "pattern": "(", "definition": {} }), "is not a valid regular expression"),
+        (json!({ "pattern": "q", "definition": { "max-lenght": 1 } }), "unknown key 'max-lenght'"),
         (json!({ "pattern": "q", "definition": { "max-priority": 1 } }), "cannot be set by a policy"),
-        (json!({ "pattern": "q", "definition": {}, "apply-to": "topics" }), "cannot apply to 'topics'"),
+        (json!({ "pattern": "q", "definition": {}, "apply-to": "topics" }), "apply-to value 'topics'"),
         (json!({ "pattern": "q" }), "missing field `definition`"),
     ];
     for (body, why) in refused {

@@ -160,8 +160,8 @@ async fn rabbitmqadmin_v2_finds_the_fields_that_it_requires() {
 async fn every_error_has_a_reason() {
     let node = start().await;
     for (request, body, status, why) in [
-        ("GET /api/nothing", "", 404, "no page /api/nothing"),
-        ("POST /api/overview", "", 405, "does not take POST"),
+        ("GET /api/nothing", "", 404, "no endpoint /api/nothing"),
+        ("POST /api/overview", "", 405, "does not support POST"),
         ("GET /api/queues?page=first", "", 400, "page"),
         ("GET /api/health/checks/port-listener/amqp", "", 400, "amqp"),
         ("PUT /api/queues/%2F/q", "{", 400, "line 1"),

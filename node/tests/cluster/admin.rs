@@ -58,7 +58,7 @@ async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
         for partition in 0..3 {
             pages += &fetch(admin, &format!("/console/records?topic=mixed&from=0&partition={partition}")).await.2;
         }
-        let words = ["The search is complete.", "can answer this once it is upgraded", "Node 3 runs an older version."];
+        let words = ["The search is complete.", "that does not support this request", "Node 3 runs an older version."];
         if words.map(|words| pages.matches(words).count()) == [2, 1, 3] {
             break;
         }
@@ -327,7 +327,7 @@ async fn a_bad_request_is_answered_with_a_problem_document() {
         assert!(problem["detail"].as_str().is_some_and(|words| !words.is_empty()), "{body}");
     }
     let drain: Value = serde_json::from_str(&change(admin, "/v1/nodes/1/drain", "{}").await.2).unwrap();
-    assert_eq!(drain["causes"][0], "__cluster_metadata-0: 0 replica(s) in sync would be left, 1 are needed");
+    assert_eq!(drain["causes"][0], "__cluster_metadata-0: 0 in-sync replica(s) would remain, but 1 are required");
     node.stop().await;
 }
 

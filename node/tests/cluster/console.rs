@@ -22,7 +22,7 @@ async fn a_page_fails_with_the_status_of_its_cause() {
         (400, "records?topic=t&from=soon", "a time ago such as 2h"),
         (400, "create-topic?name=u&configs=retention.ms=1M&step=plan", "minutes or months"),
         (400, "create-queue?name=r&arguments=x-mesage-ttl=1h&step=plan", "did you mean x-message-ttl?"),
-        (400, "seek?queue=q&position=-5&step=plan", "does not count from its end"),
+        (400, "seek?queue=q&position=-5&step=plan", "negative offsets are not supported"),
         (404, "record?topic=t&offset=5", "There is no record at offset 5"),
         (404, "tail?topic=t&partition=2", "There is no partition 2"),
         (404, "delete-group?group=none", "There is no group"),
@@ -83,7 +83,8 @@ async fn the_rooms_know_every_key_that_a_form_offers() {
 
         for key in keys {
             let plan = fetch(admin, &format!("/console/{form}&{key}=1&step=plan")).await.2;
-            let is_unknown = ["no effect", "is not known", "cannot be set", "no property"].map(|it| plan.contains(it));
+            let is_unknown =
+                ["no effect", "unknown key", "cannot be set", "Unknown message property"].map(|it| plan.contains(it));
             assert_eq!(is_unknown, [false; 4], "{key}: {plan}");
         }
     }

@@ -96,7 +96,7 @@ async fn every_kind_of_consumer_is_found_behind_but_no_watcher_and_no_filter_tha
     cursors.open_with(&Permit::node(old.cursor("resting")), CursorStart::Offset(0), rules, None).await.unwrap();
     let is_paused = |finding: &Value| finding["consumer"] == "resting" && finding["kind"] == "consumer_paused";
     v1.until("/v1/findings", |findings| findings.as_array().unwrap().iter().any(is_paused)).await;
-    assert!(page("/").await.contains("JetStream consumer resting of t-0 is paused, and 5 messages behind"));
+    assert!(page("/").await.contains("JetStream consumer resting of t-0 is paused and is 5 messages behind"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

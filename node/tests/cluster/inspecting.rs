@@ -85,7 +85,7 @@ async fn logs_and_findings_show_a_lost_leader_as_unknown() {
     assert_eq!(v1.get("/v1/history").await["partial"], true);
     v1.refuses(503, "GET /v1/topics/t/records", &Value::Null, "no leader").await;
     v1.refuses(503, "GET /v1/topics/t/partitions/0/records/0", &Value::Null, "no leader").await;
-    v1.refuses(503, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" }), "t-0 does not answer").await;
+    v1.refuses(503, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" }), "t-0 did not respond").await;
     assert_eq!(crate::cluster::admin::fetch(nodes[0].addresses().admin, "/console/record?topic=t").await.0, 503);
 }
 
@@ -121,19 +121,19 @@ async fn a_bad_query_is_400_and_a_missing_thing_404() {
         (404, "topics/t/records?partition=2", "no partition 2"),
         (400, "topics/t/records?partition=-1", "partition"),
         (400, "topics/t/records?from=soon", "a time ago such as 2h"),
-        (400, "topics/t/records?resume=x", "cannot be resumed"),
-        (400, "topics/t/records?resume=-1,0", "cannot be resumed"),
-        (400, "topics/t/records?partition=1&resume=0,3", "cannot be resumed"),
+        (400, "topics/t/records?resume=x", "invalid resume token"),
+        (400, "topics/t/records?resume=-1,0", "invalid resume token"),
+        (400, "topics/t/records?partition=1&resume=0,3", "invalid resume token"),
         (400, "topics/t/records?colour=red", "colour"),
         (400, &format!("topics/t/records?key={}", "k".repeat(5_000)), "4096 bytes"),
         (404, "topics/t/tail?partition=2", "no partition 2"),
-        (400, "topics/t/tail?resume=1,x", "cannot be resumed"),
+        (400, "topics/t/tail?resume=1,x", "invalid resume token"),
         (404, "topics/t/partitions/0/records/5", "no record at offset 5"),
         (404, "topics/t/partitions/0/records/-9223372036854775808", "no record"),
         (404, "topics/t/partitions/2/records/0", "no partition 2"),
         (400, "topics/t/partitions/0/records/first", "first"),
         (404, "logs?topic=none", "no topic none"),
-        (400, "logs?position=12:00", "is expected"),
+        (400, "logs?position=12:00", "expected earliest"),
         (404, "history?group=none", "no group"),
         (404, "history?queue=none", "no queue none"),
         (400, "history?topic=t&group=g", "only one"),

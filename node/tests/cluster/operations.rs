@@ -236,7 +236,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
         other => panic!("{other:?}"),
     };
     let used = against(2).await;
-    for reason in ["it is alive", "it is not decommissioned", "replica(s)", "it votes"] {
+    for reason in ["it is alive", "it is not decommissioned", "replica(s)", "is a voter"] {
         assert!(used.contains(reason), "{used}");
     }
     let id = operating(&rooms.cluster).decommission(NodeId(4), false).await.unwrap().operation.unwrap();

@@ -48,7 +48,7 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
         let node = world.start(odd).await;
         let rooms = node.rooms();
         eventually("it says what is wrong", || rooms.cluster.readiness().reason.contains("odd-0: quarantined")).await;
-        assert!(rooms.cluster.readiness().reason.contains("keep them running"));
+        assert!(rooms.cluster.readiness().reason.contains("keep their nodes running"));
         eventually("it is counted", || rooms.cluster.count_quarantined() == 1).await;
         let reports = rooms.cluster.groups();
         assert!(reports.iter().any(|report| report.group == group && report.role == "quarantined"), "{reports:?}");

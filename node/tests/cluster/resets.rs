@@ -49,7 +49,7 @@ async fn a_refused_reset_or_deletion_says_why_and_keeps_the_offsets() {
 
     for (status, body, text) in [
         (409, json!({ "position": "6" }), "offset 6 is past the end of topic t, which is 5"),
-        (409, json!({ "position": "0", "partitions": [2] }), "no offsets there"),
+        (409, json!({ "position": "0", "partitions": [2] }), "no offsets for the selected partitions"),
         (404, json!({ "position": "0", "topic": "none" }), "no topic none"),
         (404, json!({ "position": "0", "topic": "t", "partitions": [0, 2] }), "no partition 2"),
         (422, json!({ "position": "soon" }), "a time ago such as 2h"),

@@ -73,7 +73,7 @@ async fn a_refused_record_and_a_dry_run_append_nothing() {
         ("__consumer_offsets", json!({ "key": "k", "value": "" }), 403, "is internal"),
         ("t", json!({ "value": "" }), 422, "needs a key"),
         ("t", json!({ "key": "k" }), 422, "missing field `value`"),
-        ("t", json!({ "key": "k", "value": "v".repeat(60 << 10) }), 422, "exceeds 61440"),
+        ("t", json!({ "key": "k", "value": "v".repeat(60 << 10) }), 422, "exceeds the limit of 61440"),
         ("t", json!({ "key": "?", "value": "", "encoding": "base64" }), 422, "key is not base64"),
     ] {
         let (got, problem) = post(admin, &format!("/v1/topics/{topic}/records"), record).await;
@@ -110,8 +110,8 @@ async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
         (json!({ "routing_key": "jobs", "properties": { "user_id": "guest" } }), 403, "no user is authenticated"),
         (json!({ "routing_key": "jobs", "properties": { "expiration": "soon" } }), 422, "invalid expiration"),
         (json!({ "routing_key": "k".repeat(256) }), 422, "255 bytes"),
-        (json!({ "routing_key": "nowhere" }), 409, "no queue would get"),
-        (json!({ "routing_key": "nowhere", "dry_run": true }), 409, "no queue would get"),
+        (json!({ "routing_key": "nowhere" }), 409, "cannot be routed to any queue"),
+        (json!({ "routing_key": "nowhere", "dry_run": true }), 409, "cannot be routed to any queue"),
         (json!({ "routing_key": "full" }), 409, "the queue is full"),
     ] {
         message["body"] = "refused".into();

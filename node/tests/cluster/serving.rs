@@ -202,6 +202,6 @@ async fn a_failing_disk_stops_the_node_with_words() {
     let refused = rooms.log.append(request(partition, vec![batch(&["lost"])])).await;
     assert!(refused.is_err(), "an append without a disk was acknowledged: {refused:?}");
     let why = timeout(PATIENCE, node.failed()).await.unwrap().to_string();
-    assert!(why.contains("store failed"), "{why}");
+    assert!(why.contains("storage failed"), "{why}");
     node.stop().await;
 }

@@ -103,7 +103,7 @@ async fn only_a_pause_is_refused_for_its_storage_level() {
     let pause = json!({"pause_until": "2999-01-01T00:00:00Z"});
     for (asked, body) in [("PAUSE.jobs.crew", pause.clone()), ("CREATE.jobs.new", json!({"config": pause}))] {
         let answer = client.request(Message::new(&format!("$JS.API.CONSUMER.{asked}"), &body.to_string())).unwrap();
-        assert!(answer.body.contains("needs level 5"), "{answer:?}");
+        assert!(answer.body.contains("requires storage.version 5"), "{answer:?}");
     }
     assert_eq!(pull(&mut client, "crew", &json!(1)).body, "1");
 }
@@ -120,7 +120,7 @@ async fn a_cluster_that_cannot_store_ttls_drops_their_field_and_refuses_their_us
 
     let marking = json!({"subject_delete_marker_ttl": 1_000_000_000}).to_string();
     let answer = client.request(Message::new("$JS.API.STREAM.CREATE.marking", &marking)).unwrap();
-    assert!(answer.body.contains("needs level 5"), "{answer:?}");
+    assert!(answer.body.contains("requires storage.version 5"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

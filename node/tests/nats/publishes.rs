@@ -26,7 +26,7 @@ async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() 
         (0..count).for_each(|_| publisher.publish(&stored));
         let error = publisher.request(stored).unwrap().json()["error"].clone();
         assert_eq!(error["err_code"], 10008);
-        assert!(error["description"].as_str().unwrap().contains("no majority"), "{error}");
+        assert!(error["description"].as_str().unwrap().contains("has had no quorum"), "{error}");
 
         publisher.publish(&Message::new("plain", &"x".repeat(bytes)));
         assert_eq!(listener.receive().unwrap().body.len(), bytes);

@@ -123,7 +123,7 @@ async fn dead_letters_go_back_to_where_they_died() {
         .expect("a redrive");
     assert_eq!((second.after.ready, second.moved), (1, 2), "{second:?}");
     let stays: Vec<_> = second.stayed.iter().collect();
-    assert!(matches!(stays[..], [(why, 1)] if why.contains("no dead letter")), "{stays:?}");
+    assert!(matches!(stays[..], [(why, 1)] if why.contains("not a dead letter")), "{stays:?}");
     let back = consumer.take(5).await;
     assert_eq!(texts(&back).into_iter().collect::<BTreeSet<_>>(), numbers(0..5).into_iter().collect());
     for delivered in &back {

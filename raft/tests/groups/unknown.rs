@@ -98,7 +98,7 @@ async fn unknown_kinds_of_entries_stop_the_replica() {
         assert!(words.contains("tag 8"), "{words}");
     }
     let foreign = stopped_by(Kind::Controller, payload("a batch")).await;
-    assert!(foreign.contains("does not belong in this group"), "{foreign}");
+    assert!(foreign.contains("does not belong in this Raft group"), "{foreign}");
 }
 
 /// Bad input from a client gets a reply, and never stops a replica.

@@ -229,7 +229,7 @@ def operators() -> None:
         answer = http(method, path, body)
         has(path, answer[1], "stream has no")
         expect(path, answer[0], status)
-    has("a policy", http("PUT", "/api/policies/%2F/bad", {"pattern": "", "definition": {"max-age": "soon"}})[1], "is no age")
+    has("a policy", http("PUT", "/api/policies/%2F/bad", {"pattern": "", "definition": {"max-age": "soon"}})[1], "such as 7D")
 
     peeked = json.loads(flotilla("queue", "peek", "events", "--from", "33", "--body", "-o", "json"))
     expect("peek", [message["body"] for message in peeked], ["33", "34"])

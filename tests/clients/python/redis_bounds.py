@@ -46,9 +46,9 @@ def pending_entries() -> int:
     written = [id for _ in range(ENTRIES // PAGE) for id in fill(REDIS, key, PAGE)]
     for group in ("first", "second", "third"):
         REDIS.xgroup_create(key, group, "0")
-    taken = take_until_refused(key, "first", "the group holds as many pending")
+    taken = take_until_refused(key, "first", "the consumer group has reached its limit of pending")
     take_until_refused(key, "second", "XACK first")
-    take_until_refused(key, "third", "the groups of this stream hold as many pending")
+    take_until_refused(key, "third", "the stream has reached its limit of pending")
     expect("warnings", [has_warning(group) for group in ("first", "second", "third")], [True] * 3)
     written.append(REDIS.xadd(key, {"a": "1"}))
 
@@ -73,7 +73,7 @@ def groups() -> int:
     key, other = unique("groups"), unique("other")
     for number in range(GROUPS_MAX):
         REDIS.xgroup_create(key, str(number), mkstream=True)
-    refused(f"{GROUPS_MAX} cursors already", REDIS.xgroup_create, key, "more")
+    refused(f"limit of {GROUPS_MAX} cursors", REDIS.xgroup_create, key, "more")
 
     for number in range(CURSORS_MAX - GROUPS_MAX):
         REDIS.xgroup_create(other, str(number), mkstream=True)

@@ -168,10 +168,10 @@ def cluster_mode() -> int:
 
 def bounds() -> int:
     client, channel = Raw(0, 3), unique("bounds")
-    refused("may have 1024 bytes", connect().publish, "x" * 1_025, "1")
+    refused("must be at most 1024 bytes", connect().publish, "x" * 1_025, "1")
     expect("a long name", client.ask(f"SUBSCRIBE {channel} {'x' * 1_025}")[:3], "ERR")
     costly = " ".join(f"{number}{'*a' * 500}" for number in range(20))
-    expect("costly patterns", "as many subscriptions as it may" in client.ask(f"PSUBSCRIBE {costly}"), True)
+    expect("costly patterns", "reached its subscription limit" in client.ask(f"PSUBSCRIBE {costly}"), True)
     client.pushes("UNSUBSCRIBE", ["unsubscribe", None, 0])
     return 3
 

@@ -96,7 +96,7 @@ def topic() -> int:
     expect("by a group", taken, [("0-1", FROM_KAFKA), ("0-2", {"data": "from redis"})])
 
     for command in (["XTRIM", key, "MAXLEN", "0"], ["XDEL", key, "0-1"], ["DEL", key]):
-        refused("a topic of its own", REDIS.execute_command, *command)
+        refused("its own topic", REDIS.execute_command, *command)
     refused("WRONGTYPE", REDIS.xadd, wide, {"a": "1"})
     expect("XLEN", REDIS.xlen(key), 2)
     return 2
@@ -150,7 +150,7 @@ def refused_commands() -> int:
     with connect().client() as client:
         client.execute_command("MULTI")
         client.execute_command("XADD", key, "*", "a", "1")
-        refused("a transaction may have", client.echo, "x" * 9_000_000)
+        refused("transaction exceeds the limit of", client.echo, "x" * 9_000_000)
         refused("Transaction discarded", client.execute_command, "EXEC")
     expect("keys of aborted transactions", REDIS.exists(key), 0)
     return 6

@@ -94,8 +94,8 @@ def ranges() -> int:
     REDIS.xgroup_create(topic, "forced", "$")
     claimed = REDIS.xclaim(topic, "forced", "ann", 0, ["0-1", "0-2", "0-3", "0-5", "0-6"], force=True, justid=True)
     expect("XCLAIM", claimed, ["0-1"])
-    refused("a topic of its own", REDIS.xdel, topic, "0-5")
-    refused("a topic of its own", REDIS.xtrim, topic, 0)
+    refused("its own topic", REDIS.xdel, topic, "0-5")
+    refused("its own topic", REDIS.xtrim, topic, 0)
 
     writer.commit()
     eventually("XRANGE after the commit", lambda: ids(REDIS.xrange(topic)), ["0-1", "0-5", "0-6"])
@@ -104,7 +104,7 @@ def ranges() -> int:
     writer.begin(*["x" * 950_000] * 10)
     writer.commit()
     eventually("XLEN", lambda: REDIS.xlen(topic), 18)
-    refused("give a smaller COUNT", REDIS.xrange, topic)
+    refused("use a smaller COUNT", REDIS.xrange, topic)
     return 10
 
 

@@ -73,14 +73,14 @@ fn a_wrong_key_region_bucket_or_clock_is_named_and_no_secret_is_shown() {
     let verify = format!("archive verify {}", desk.place);
     ok(&servers, &verify, "");
     refused(&servers, &verify.replace(REGION, "south"), &["AuthorizationHeaderMalformed", "--region to harbour"]);
-    refused(&servers, &verify.replace("s3://archive", "s3://other"), &["NoSuchBucket", "correct the place"]);
+    refused(&servers, &verify.replace("s3://archive", "s3://other"), &["NoSuchBucket", "correct the archive location"]);
     servers.node(1).stop();
     assert_no_secret(&servers.nodes[0].said(0));
 
     // Garage takes requests that are up to a day old.
     clock::turn(&mut servers, &[1], -2 * 86_400);
     let late = Command::new(binary()).args(verify.split(' ')).envs(&servers.nodes[0].environment).output().unwrap();
-    assert!(String::from_utf8_lossy(&late.stderr).contains("set this machine's clock"), "{late:?}");
+    assert!(String::from_utf8_lossy(&late.stderr).contains("synchronize the clocks"), "{late:?}");
 
     fs::write(desk.folder.path().join("key"), WRONG_SECRET.repeat(4)).unwrap();
     refused(&servers, &verify, &["key"]);

@@ -27,7 +27,7 @@ fn a_missing_cut_or_changed_object_is_named_with_the_newest_intact_point_and_a_w
     refused(&source, &format!("archive verify {place}"), &["is encrypted", "--key-file"]);
     refused(&source, &format!("archive verify {place} --key-file other"), &["another key"]);
     let first = desk.points(&source)[0]["time"].as_str().unwrap().to_owned();
-    refused(&source, &format!("archive fetch {} early --at 2h", desk.place), &["that early", &first]);
+    refused(&source, &format!("archive fetch {} early --at 2h", desk.place), &["at or before that time", &first]);
 
     let objects: Vec<&str> = with_second.difference(&earlier).map(String::as_str).collect();
     assert_eq!(objects.len(), 2, "a small point is a pack and its own file: {objects:?}");
@@ -69,7 +69,8 @@ fn a_point_of_a_newer_format_or_with_a_path_or_huge_lengths_is_refused() {
     ok(&source, "archive off", "");
 
     let whole = fs::read(store.path().join(name)).unwrap();
-    for (change, words) in [("newer", "a newer Flotilla"), ("huge", "no valid point"), ("path", "damaged")] {
+    for (change, words) in [("newer", "a newer Flotilla"), ("huge", "not a valid recovery point"), ("path", "damaged")]
+    {
         assert!(python("archive_forge.py", &source).args([place.as_str(), name, change]).status().unwrap().success());
         refused(&source, &format!("archive fetch {place} {change}"), &[words]);
         fs::write(store.path().join(name), &whole).unwrap();

@@ -27,14 +27,14 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
     ok(&source, "backup whole --partial", "");
 
     source.node(3).kill();
-    let pauses = |servers: &Servers| servers.nodes[0].said(0).matches("a backup begins").count();
+    let pauses = |servers: &Servers| servers.nodes[0].said(0).matches("backup started").count();
     let before = pauses(&source);
     let refused = run(&source, "backup copy", "");
     assert_eq!(refused.code, 1);
     for words in [
-        "3 partitions cannot be copied whole",
-        "pairs-0: its 2 replicas lack a majority: node 3 is down",
-        "scratch-0, work-0: its only replica is away: node 3 is down",
+        "3 partitions cannot be copied completely",
+        "pairs-0: its 2 replicas have no quorum: node 3 is down",
+        "scratch-0, work-0: its only replica is unavailable: node 3 is down",
         "--partial",
     ] {
         assert!(refused.errors.contains(words), "{words}: {}", refused.errors);
@@ -45,7 +45,7 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
     assert_eq!(partial.code, 3, "{}", partial.errors);
     assert_eq!(left_out(&source, "copy"), ["pairs-0", "scratch-0", "work-0"]);
     let (restored, said) = restore(&source, "copy");
-    for missing in ["perhaps the newest writes of pairs-0", "may hold unconfirmed writes", "all of scratch-0"] {
+    for missing in ["possibly the newest writes of pairs-0", "may contain unacknowledged writes", "all of scratch-0"] {
         assert!(partial.output.contains(missing) && said.contains(missing), "{}{said}", partial.output);
     }
     assert_eq!(["orders", "pairs", "scratch"].map(|topic| records(&restored, topic).len()), [2, 2, 0]);
@@ -55,7 +55,9 @@ fn a_dead_node_is_named_before_any_pause_and_a_partial_backup_restores_the_rest(
         listed if listed.contains("replies") => Err(listed),
         _ => Ok(()),
     });
-    assert!(run(&source, "restore copy --dry-run", "").errors.contains("can tear Kafka transactions"));
+    assert!(
+        run(&source, "restore copy --dry-run", "").errors.contains("can break the atomicity of Kafka transactions")
+    );
     let lacking = run(&source, "restore copy --topic scratch --as again", "");
     assert!(lacking.errors.contains("the backup is partial, and lacks all of scratch-0"), "{}", lacking.errors);
     drop(restored);

@@ -32,7 +32,7 @@ fn a_restore_has_streams_groups_and_pending_entries() {
 
     let elsewhere =
         run(&source, &format!("restore copy --topic shop:eu --as plain --admin {}", restored.nodes[0].admin()), "");
-    assert!(elsewhere.code == 0 && elsewhere.errors.contains("returns as a plain topic"), "{}", elsewhere.errors);
+    assert!(elsewhere.code == 0 && elsewhere.errors.contains("is restored as a plain topic"), "{}", elsewhere.errors);
     let taken = run(&source, "restore copy --topic shop:eu", "");
     assert!(taken.code == 1 && taken.errors.contains("--as NAME"), "{}", taken.errors);
 
@@ -59,7 +59,7 @@ fn the_ttl_of_a_stream_returns_unless_it_is_lifted() {
 
     for command in ["restore copy --dry-run", "restore copy --topic chat --as timed"] {
         let warned = run(&source, command, "");
-        assert!(warned.code == 0 && warned.errors.contains("a TTL ends"), "{}", warned.errors);
+        assert!(warned.code == 0 && warned.errors.contains("a TTL will expire"), "{}", warned.errors);
     }
     ok(&source, "restore copy --topic chat --as kept --keep-expired", "");
     assert!(ttl_ms(&source, "timed").is_some_and(|ms| (1..600_000).contains(&ms)));

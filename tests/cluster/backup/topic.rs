@@ -36,7 +36,7 @@ fn a_restored_topic_has_the_records_and_configs_of_the_backup() {
         let again = format!("{topic}-again");
         let done = run(&source, &format!("restore copy --topic {topic} --as {again}"), "");
         assert_eq!(done.code, 0, "{}", done.errors);
-        assert_eq!(done.errors.contains("held queue"), topic == "jobs", "{}", done.errors);
+        assert_eq!(done.errors.contains("stored queue"), topic == "jobs", "{}", done.errors);
         assert!(records(&source, &again) == records(&whole, topic), "the records of {topic} differ");
         assert_eq!(configs(&source, &again), configs(&whole, topic));
     }
@@ -54,7 +54,7 @@ fn a_taken_name_is_refused_and_retention_is_named_or_turned_off() {
     ok(&source, "cluster config set log.retention.ms=1000", "");
 
     for (line, words) in [
-        ("--topic old", "choose a free name with --as NAME"),
+        ("--topic old", "choose another name with --as NAME"),
         ("--topic old --dry-run", "topic old exists"),
         ("--topic olf", "the backup has no topic olf"),
         ("--topic old --as a/b", "topic a/b cannot be created"),

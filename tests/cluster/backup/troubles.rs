@@ -97,7 +97,7 @@ fn a_backup_outlasts_an_fsync_of_more_than_a_minute() {
     backup.args(["backup", "copy", "--admin", &source.nodes[0].admin().to_string()]);
     let done = feed(backup.current_dir(source.home.path()).env("LD_PRELOAD", library), "");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    assert!(!source.nodes[0].said(0).contains("a backup was abandoned"));
+    assert!(!source.nodes[0].said(0).contains("canceled an abandoned backup"));
 }
 
 /// Listens in place of an admin port, and hands each request to the test.

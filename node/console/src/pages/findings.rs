@@ -101,7 +101,10 @@ impl Item<'_> {
     fn row(self) -> Markup {
         let Words { what, advice, link } = match self {
             Self::Finding(one) => finding(one),
-            Self::Backlog(one) => backlog(one),
+            Self::Backlog(one) => {
+                let words = backlog(one);
+                Words { advice: format!("{} {}", words.advice, one.runbook_reference()), ..words }
+            }
         };
         html! { li class=(look(self.kind()).0) { div { b { (what) } p { (advice) } } div.controls { (link) } } }
     }
