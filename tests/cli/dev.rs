@@ -205,7 +205,10 @@ fn ports_that_two_flags_ask_for_are_named() {
     let mut flags = port_flags(base);
     flags[3] = (base + 2).to_string();
     let text = refused(&flags);
-    assert!(text.contains(&format!("port {} of node 1 (--admin-port) is one of --kafka-port too", base + 2)), "{text}");
+    assert!(
+        text.contains(&format!("port {} of node 1 (--admin-port) is also used by --kafka-port", base + 2)),
+        "{text}"
+    );
 }
 
 #[test]

@@ -244,7 +244,7 @@ run({
     const state = async () => (await v1("operations")).find(({ kind }) => kind === "rebalance")?.state;
     await act(t, "Rebalance", null, "skewed", state, undefined, "running");
     await act(t, "Pause", null, "no further moves", state, "running", "paused");
-    await act(t, "Resume", null, "goes on", state, "paused", "running");
+    await act(t, "Resume", null, "resumes", state, "paused", "running");
     await act(t, "Cancel", null, "reverts", state, "running", "cancelled");
   },
 

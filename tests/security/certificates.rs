@@ -121,7 +121,7 @@ fn a_rotation_serves_the_clients_that_trust_both_cas_at_every_step() {
     let site = Site::started(&[]);
     assert_has(&site.fails(&format!("tls rotate {OWNER}")), "flotilla tls init");
     let of_old = Who::default().trusting(&site.init_tls());
-    assert_has(&site.fails(&format!("tls init {OWNER}")), "has a CA already");
+    assert_has(&site.fails(&format!("tls init {OWNER}")), "already has a CA");
     assert!((89..=90).contains(&days_left(&site, &of_old, "node")));
     assert!(days_left(&site, &of_old, "ca") > 3_600);
 
@@ -163,8 +163,8 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     assert_eq!(nats_refusal(Some(&ann)), None);
 
     issue(&site, "as-ca.pem", &format!("{OF_CA} -CA client-ca.pem"));
-    assert_has(&site.fails("node ls --ca ca.pem --cert as-ca.pem"), "as-ca.pem is a CA's (CA:TRUE)");
-    until("the node says why", || site.audit().contains("the certificate of the client is a CA's"));
+    assert_has(&site.fails("node ls --ca ca.pem --cert as-ca.pem"), "as-ca.pem is a CA certificate (CA:TRUE)");
+    until("the node says why", || site.audit().contains("the certificate of the client is a CA certificate"));
 
     let unknown = issue(&site, "eve.pem", "-subj /CN=eve -addext subjectAltName=DNS:ann -CA client-ca.pem");
     site.get(&encrypted.showing(&unknown), "/v1/topics").expect(401);

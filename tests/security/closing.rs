@@ -48,12 +48,12 @@ fn the_commands_of_acl_missing_allow_what_was_watched_and_nothing_else() {
     assert!(!finds_group("unwatched") && !declares("unwatched") && !declares("--prefixed"));
     assert!(!WITHOUT_COMMAND.into_iter().any(finds_group));
     assert!(!kafka::serves_strangers(node.kafka()));
-    assert_has(&site.fails(&format!("acl check app describe --group unwatched {OWNER}")), "no ACL allows it");
-    assert_has(&site.as_owner("acl check app describe --group .*"), "allowed: an ACL says");
-    assert_has(&site.audit(), "describe group 'unwatched'; no ACL allows it");
+    assert_has(&site.fails(&format!("acl check app describe --group unwatched {OWNER}")), "no ACL allows the request");
+    assert_has(&site.as_owner("acl check app describe --group .*"), "allowed: an ACL applies");
+    assert_has(&site.audit(), "describe group 'unwatched'; no ACL allows the request");
     Kafka::log_in(node.kafka(), "app").ask("3 v4 3 first second third 0b");
     for topic in ["first", "second", "third"] {
-        assert_has(&site.audit(), &format!("describe topic '{topic}'; no ACL allows it"));
+        assert_has(&site.audit(), &format!("describe topic '{topic}'; no ACL allows the request"));
     }
 
     site.as_owner("acl mode watch");

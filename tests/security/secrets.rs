@@ -115,7 +115,10 @@ fn contexts(site: &Site) -> String {
     let mut in_context = site.command("user ls");
     assert!(feed(in_context.env_remove("FLOTILLA_ADMIN"), "").status.success());
     // Any other address may be a stranger's, and does not get the password.
-    assert_has(&site.fails(&format!("user ls --admin localhost:{}", site.node().admin().port())), "login is required");
+    assert_has(
+        &site.fails(&format!("user ls --admin localhost:{}", site.node().admin().port())),
+        "authentication is required",
+    );
     site.ok("context ls -o json")
 }
 

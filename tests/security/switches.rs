@@ -63,7 +63,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     assert_lists_every_door(&site, "login");
 
     site.ok("login require --force --user ann");
-    assert_has(&guest.end(), "a login is required");
+    assert_has(&guest.end(), "authentication is required");
     assert_eq!(kept.round_trip("jobs", "job").unwrap(), "job");
     assert_has(&amqp::refusal(log_in("guest", "guest")), "Login was refused");
     assert!(!kafka::serves_strangers(node.kafka()));
@@ -75,7 +75,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     site.restart();
     assert!(!kafka::serves_strangers(site.node().kafka()));
     site.fails("login require --off --user ann");
-    assert_has(&site.get(&old_token, "/v1/users").expect(401).body, "the token is wrong");
+    assert_has(&site.get(&old_token, "/v1/users").expect(401).body, "the token is invalid");
 
     site.add_user("bob", "admin");
     site.ok("login require --off --user bob");

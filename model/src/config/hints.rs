@@ -70,7 +70,7 @@ pub const BROKER_HINTS: &[Key] = &[
     valued("log.cleaner.backoff.ms", Long, "15000", Range(0, i64::MAX), CLEANER),
     valued("log.cleaner.dedupe.buffer.size", Long, "134217728", Any, CLEANER),
     key("log.cleaner.enable", Boolean, "true", Any,
-        Only("true", "compaction would go on removing records; change cleanup.policy of the topics."),
+        Only("true", "compaction is always enabled; change cleanup.policy of the topics instead."),
         "Whether log compaction is enabled."),
     valued("log.cleaner.io.buffer.load.factor", Double, "0.9", Any, CLEANER),
     valued("log.cleaner.io.buffer.size", Int, "524288", Range(0, MAX_I32), CLEANER),

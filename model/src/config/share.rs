@@ -25,7 +25,7 @@ pub const FROM_LEVEL5: [&str; 5] = [DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, ORDER
 #[rustfmt::skip]
 pub(super) const SHARE_KEYS: &[Key] = &[
     key("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Any,
-        Only("false", "create the topic for dead letters yourself."),
+        Only("false", "create the dead-letter topic manually."),
         "Whether a share group's dead-letter topic is created automatically."),
     key(DEAD_LETTER_PREFIX, String, "dlq.", Any, Honoured,
         "Required name prefix of a share group's dead-letter topic."),

@@ -150,7 +150,7 @@ impl Image {
             return results;
         }
         // One refused update fails the whole request, as in Kafka.
-        let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature of the request was refused");
+        let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature update in the request was rejected");
         results.into_iter().map(|result| result.and_then(|()| Err(spoiled()))).collect()
     }
 

@@ -38,14 +38,16 @@ impl Registration {
     fn validate(&self) -> Result<(), Error> {
         let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
         if self.id.0 == 0 || i32::try_from(self.id.0).is_err() {
-            return refuse(format!("node id {} is not from 1 to {}", self.id, i32::MAX));
+            return refuse(format!("node id {} must be from 1 to {}", self.id, i32::MAX));
         }
         if self.listeners.len() > limits::LISTENERS_PER_NODE_MAX {
             return refuse(format!("node {} has more than {} listeners", self.id, limits::LISTENERS_PER_NODE_MAX));
         }
         let hosts = self.listeners.iter().flat_map(|(name, endpoint)| [name, &endpoint.host]);
         match hosts.chain(&self.rack).find(|name| name.len() > limits::NAME_BYTES_MAX) {
-            Some(name) => refuse(format!("a name of node {} has {} bytes", self.id, name.len())),
+            Some(name) => {
+                refuse(format!("a listener, host or rack name of node {} is too long ({} bytes)", self.id, name.len()))
+            }
             None => Ok(()),
         }
     }
@@ -93,10 +95,13 @@ impl Image {
             return Ok(known.epoch);
         }
         if let Some(other) = self.nodes.values().find(|node| node.store == store) {
-            return refuse(format!("store {store} belongs to node {}: was the data folder copied?", other.id));
+            return refuse(format!("store {store} belongs to node {}: was the data directory copied?", other.id));
         }
         if !terms.dead.contains(&id) {
-            return refuse(format!("node {id} runs with store {}: every node needs its own id", known.store));
+            return refuse(format!(
+                "node {id} is already running with store {}: every node needs its own id",
+                known.store
+            ));
         }
         let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
         let topics: Vec<Arc<Topic>> = self.topics.values().filter(on_it).cloned().collect();
@@ -106,7 +111,7 @@ impl Image {
         for topic in &topics {
             if let Some(index) = topic.partitions.iter().position(|p| p.is_on(id) && !p.outlives(id)) {
                 return refuse(format!(
-                    "without its data folder partition {index} of topic '{}' has no majority",
+                    "without the node's data directory, partition {index} of topic '{}' has no majority",
                     topic.name
                 ));
             }
@@ -128,12 +133,13 @@ impl Image {
         registration.validate()?;
         let Registration { id, store, listeners, rack } = registration;
         if let Some(other) = self.nodes.values().find(|node| node.store == store && node.id != id) {
-            let message = format!("store {store} belongs to node {}: was the data folder copied?", other.id);
+            let message = format!("store {store} belongs to node {}: was the data directory copied?", other.id);
             return Err(Error::new(Code::DuplicateRegistration, message));
         }
         if self.retired.has(id, store) {
-            let message =
-                format!("node {id} was removed from the cluster: with an empty data folder it may join again");
+            let message = format!(
+                "node {id} was removed from the cluster: to rejoin, it must start with an empty data directory"
+            );
             return Err(Error::new(Code::DuplicateRegistration, message));
         }
         let known = self.nodes.get(&id);
@@ -143,7 +149,10 @@ impl Image {
             return Err(Error::new(Code::DuplicateRegistration, message));
         }
         if known.is_none() && self.nodes.len() >= limits::NODES_MAX {
-            return Err(Error::new(Code::PolicyViolation, format!("the cluster has {} nodes", limits::NODES_MAX)));
+            return Err(Error::new(
+                Code::PolicyViolation,
+                format!("the cluster has reached its limit of {} nodes", limits::NODES_MAX),
+            ));
         }
         let epoch = known.map_or(self.version + 1, |known| known.epoch);
         let incarnation = known.map_or_else(|| self.retired.next_incarnation(id), |known| known.incarnation);

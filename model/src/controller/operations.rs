@@ -230,13 +230,17 @@ impl Image {
         }
         let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
         if moves.len() > limits::OPERATION_MOVES_MAX {
-            return refuse(format!("{} moves are more than {}", moves.len(), limits::OPERATION_MOVES_MAX));
+            return refuse(format!(
+                "{} moves exceed the limit of {} per operation",
+                moves.len(),
+                limits::OPERATION_MOVES_MAX
+            ));
         }
         if let Some(other) = self.open_operations().find(|other| other.kind == kind && kind != OperationKind::Move) {
-            return refuse(format!("operation {} does the same and has not ended", other.id));
+            return refuse(format!("operation {} of the same kind is still in progress", other.id));
         }
         if self.open_operations().count() >= limits::OPERATIONS_OPEN_MAX {
-            return refuse(format!("{} operations have not ended yet", limits::OPERATIONS_OPEN_MAX));
+            return refuse(format!("the limit of {} unfinished operations is reached", limits::OPERATIONS_OPEN_MAX));
         }
         if let Some(node) = kind.node() {
             if !self.nodes.contains_key(&node) {
@@ -244,14 +248,14 @@ impl Image {
             }
             let duty = if matches!(kind, OperationKind::Drain(_)) { Duty::Drained } else { Duty::Leaving };
             if duty == Duty::Drained && self.duty(node) == Some(Duty::Leaving) {
-                return refuse(format!("node {node} is being decommissioned, which includes what a drain does"));
+                return refuse(format!("node {node} is being decommissioned, which includes draining it"));
             }
             if duty == Duty::Drained
                 && !may_strand
                 && let Some((topic, index)) = self.stranded_on(node).next()
             {
                 let partition = format!("{}-{index}", topic.name);
-                return refuse(format!("all other nodes of {partition} are drained: nobody would be left to lead it"));
+                return refuse(format!("all other nodes of {partition} are drained, so none can become its leader"));
             }
             self.duties.insert(node, duty);
         }
@@ -319,7 +323,7 @@ impl Image {
 
     fn restore_node(&mut self, node: NodeId, now_ms: i64) -> Result<u64, Error> {
         if self.duties.remove(&node).is_none() {
-            return Err(Error::new(Code::InvalidRequest, format!("node {node} serves already")));
+            return Err(Error::new(Code::InvalidRequest, format!("node {node} is already in service")));
         }
         let about = |operation: &&Arc<Operation>| operation.kind.node() == Some(node);
         let open: Vec<u64> = self.open_operations().filter(about).map(|operation| operation.id).collect();

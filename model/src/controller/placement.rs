@@ -105,7 +105,9 @@ impl Loads {
             return refuse(format!("only {registered} node(s) are registered."));
         }
         if alive <= replication / 2 {
-            return refuse(format!("only {alive} of {registered} node(s) are alive, no majority of the replicas."));
+            return refuse(format!(
+                "only {alive} of {registered} node(s) are up, which is not a majority of the replicas."
+            ));
         }
         let mut placed = Vec::with_capacity(partitions);
         for _ in 0..partitions {
@@ -185,7 +187,7 @@ impl Loads {
             }
         }
         if replicas.iter().all(|node| self.is_dead(*node)) {
-            return refuse("All nodes of a partition in the manual partition assignment are dead.".to_owned());
+            return refuse("All nodes of a partition in the manual partition assignment are down.".to_owned());
         }
         Ok(())
     }
@@ -197,11 +199,14 @@ impl Loads {
         let movable = Loads { nodes: self.nodes.clone(), replicas_max: usize::MAX };
         movable.check_manual(nodes, nodes.len())?;
         if let Some(dead) = nodes.iter().find(|node| !old(node) && self.is_dead(**node)) {
-            return refuse(format!("The node {dead} is dead and cannot receive a replica."));
+            return refuse(format!("Node {dead} is down and cannot receive a replica."));
         }
         let living = nodes.iter().filter(|node| !self.is_dead(**node)).count();
         if living <= nodes.len() / 2 {
-            return refuse(format!("Only {living} of the {} wanted nodes are alive, no majority.", nodes.len()));
+            return refuse(format!(
+                "Only {living} of the {} requested nodes are up, which is not a majority.",
+                nodes.len()
+            ));
         }
         let is_full = |node: &NodeId| self.nodes.get(node).is_some_and(|load| load.replicas >= self.replicas_max);
         match nodes.iter().any(|node| !old(node) && is_full(node)) {

@@ -30,7 +30,7 @@ impl Image {
             return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
         }
         if !(1..=limits::PRODUCER_ID_BLOCK_MAX).contains(&count) {
-            let message = format!("a block has from 1 to {} ids, not {count}", limits::PRODUCER_ID_BLOCK_MAX);
+            let message = format!("a block must have 1 to {} ids, not {count}", limits::PRODUCER_ID_BLOCK_MAX);
             return Err(Error::new(Code::InvalidRequest, message));
         }
         let first = if planted::is(Bug::ProducerIdsReused) { 0 } else { self.next_producer_id };

@@ -191,7 +191,7 @@ impl Image {
                 loads.check_wanted(nodes, &partition.nodes())?;
                 let (count, known) = (nodes.len(), partition.before().count());
                 if !may_change_count && count != known {
-                    let message = format!("The partition has {known} replica(s), {count} are wanted.");
+                    let message = format!("The partition has {known} replica(s), but {count} were requested.");
                     return Err(Error::new(Code::InvalidReplicationFactor, message));
                 }
                 let wanted = partition.on(nodes);
@@ -207,7 +207,7 @@ impl Image {
             Wanted::Before => {
                 let before: Vec<ReplicaId> = partition.before().collect();
                 if let Some(lost) = before.iter().find(|old| partition.replica_on(old.node()) != Some(**old)) {
-                    let message = format!("Replica {lost} is gone: its renewal cannot be cancelled.");
+                    let message = format!("Replica {lost} no longer exists, so its replacement cannot be canceled.");
                     return Err(Error::new(Code::InvalidReplicaAssignment, message));
                 }
                 if partition.wanted().eq(before.iter().copied()) {
@@ -217,7 +217,7 @@ impl Image {
             }
             Wanted::Renewed(node) => {
                 if !partition.outlives(*node) || !partition.renew(*node) {
-                    let message = format!("Node {node} has no replica that the others could replace.");
+                    let message = format!("Node {node} has no replica that can be rebuilt from the other replicas.");
                     return Err(Error::new(Code::InvalidReplicaAssignment, message));
                 }
             }

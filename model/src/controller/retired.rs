@@ -61,17 +61,17 @@ impl Image {
     pub fn stands_against_removal(&self, node: NodeId, is_dead: bool) -> Vec<String> {
         let mut against = Vec::new();
         if !is_dead {
-            against.push("it is alive, or was until a moment ago".to_owned());
+            against.push("the node is running, or stopped only a moment ago".to_owned());
         }
         if self.duty(node) != Some(Duty::Leaving) {
-            against.push("it is not decommissioned".to_owned());
+            against.push("the node is not decommissioned".to_owned());
         }
         let replicas = self.groups_of_node(node).count();
         if replicas > 0 {
-            against.push(format!("it holds {replicas} replica(s)"));
+            against.push(format!("the node holds {replicas} replica(s)"));
         }
         let about = self.open_operations().filter(|operation| operation.kind.node() == Some(node));
-        against.extend(about.map(|operation| format!("operation {} is about it and has not ended", operation.id)));
+        against.extend(about.map(|operation| format!("operation {} on the node is still in progress", operation.id)));
         against
     }
 

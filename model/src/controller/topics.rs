@@ -105,7 +105,7 @@ impl Image {
             results.push(if twice.contains(&topic.name) && !auto {
                 Err(Error::new(Code::InvalidRequest, format!("Duplicate topic name '{}'.", topic.name)))
             } else if auto && place >= limits::AUTO_CREATED_PER_ENTRY_MAX {
-                let message = format!("more than {} topics at once", limits::AUTO_CREATED_PER_ENTRY_MAX);
+                let message = format!("more than {} topics in one request", limits::AUTO_CREATED_PER_ENTRY_MAX);
                 Err(Error::new(Code::PolicyViolation, message))
             } else {
                 self.create_topic(topic, &mut loads)
@@ -154,7 +154,10 @@ impl Image {
             return Err(Error::new(Code::InvalidRequest, format!("topic id {} is in use", new.id)));
         }
         if self.topics.len() >= limits::TOPICS_MAX {
-            return Err(Error::new(Code::PolicyViolation, format!("the cluster has {} topics", limits::TOPICS_MAX)));
+            return Err(Error::new(
+                Code::PolicyViolation,
+                format!("the cluster has reached its limit of {} topics", limits::TOPICS_MAX),
+            ));
         }
         self.check_configs(&ConfigResource::Topic(new.name.clone()), &Configs::new(), &new.configs)
     }
@@ -248,7 +251,7 @@ pub(super) fn unknown_topic(name: &str) -> Error {
 
 pub(super) fn check_partition_count(count: i32) -> Result<(), Error> {
     if count > limits::PARTITIONS_PER_TOPIC_MAX {
-        let message = format!("{count} partitions are more than {}", limits::PARTITIONS_PER_TOPIC_MAX);
+        let message = format!("{count} partitions exceed the limit of {}", limits::PARTITIONS_PER_TOPIC_MAX);
         return Err(Error::new(Code::InvalidPartitions, message));
     }
     Ok(())

@@ -88,7 +88,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             let definition = arguments(ArgumentsOf::Policy, definition)?;
             let wanted = PolicyDeclaration { vhost, name, pattern, apply_to, priority, definition };
             post(address, "/v1/policies", &json!(wanted)).await?.json::<Value>()?;
-            print(format, &wanted, |wanted| format!("policy {} is there\n", wanted.name))?;
+            print(format, &wanted, |wanted| format!("declared policy {}\n", wanted.name))?;
             absent::exchanges(address, &wanted.vhost, &wanted.definition).await;
             note_reach(address, &wanted).await;
         }

@@ -140,7 +140,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 "vhost": at.vhost, "name": name, "durable": !transient, "auto_delete": auto_delete, "arguments": arguments,
             });
             let queue: QueueReport = post(at.address, "/v1/queues", &wanted).await?.json()?;
-            print(at.format, &queue, |queue| format!("queue {} is there, in topic {}\n", queue.name, queue.topic))?;
+            print(at.format, &queue, |queue| {
+                format!("declared queue {}, stored in topic {}\n", queue.name, queue.topic)
+            })?;
             if queue.kind == QueueKind::StreamInNameOnly {
                 warn(STREAM_IN_NAME_ONLY);
             }

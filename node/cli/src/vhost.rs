@@ -40,7 +40,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         }
         Verb::Add { name } => {
             post(address, "/v1/vhosts", &json!({ "name": name })).await?.json::<Value>()?;
-            print(format, &json!({ "name": name }), |_| format!("virtual host {name} is there\n"))?;
+            print(format, &json!({ "name": name }), |_| format!("declared virtual host {name}\n"))?;
         }
         Verb::Delete { name } => {
             let queues = queues(address, &name).await.ok();

@@ -62,19 +62,22 @@ const JOIN_GRACE: Duration = Duration::from_secs(5);
 /// Why a caller is turned away. The caller may read the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
-    #[error("the cluster requires TLS: give the client the CA that `flotilla tls ca` prints")]
+    #[error("the cluster requires TLS: configure the client with the CA that `flotilla tls ca` prints")]
     TlsRequired,
-    #[error("a login is required: give the client the name and password of a user from `flotilla user add`")]
+    #[error(
+        "authentication is required: configure the client with the name and password of a user from `flotilla \
+     user add`"
+    )]
     LoginRequired,
-    #[error("the name or the password is wrong")]
+    #[error("the user name or password is incorrect")]
     WrongLogin,
-    #[error("the token is wrong: a node makes a new one at each start")]
+    #[error("the token is invalid: a node creates a new token each time it starts")]
     WrongToken,
     #[error("the user was removed")]
     UserRemoved,
     #[error("an administrator has disconnected this user: log in again")]
     Disconnected,
-    #[error("this needs a user with the role {}", .0.name())]
+    #[error("this request requires a user with the role {}", .0.name())]
     Role(Role),
     /// Never final: the client should try again, or try another node.
     #[error("this node has not caught up with its cluster, and cannot tell yet who may do what")]

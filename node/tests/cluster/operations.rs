@@ -236,12 +236,12 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
         other => panic!("{other:?}"),
     };
     let used = against(2).await;
-    for reason in ["it is alive", "it is not decommissioned", "replica(s)", "is a voter"] {
+    for reason in ["the node is running", "the node is not decommissioned", "replica(s)", "is a voter"] {
         assert!(used.contains(reason), "{used}");
     }
     let id = operating(&rooms.cluster).decommission(NodeId(4), false).await.unwrap().operation.unwrap();
     finished(&rooms, id).await;
-    assert_eq!(against(4).await, "it is alive, or was until a moment ago");
+    assert_eq!(against(4).await, "the node is running, or stopped only a moment ago");
     nodes.pop().unwrap().kill().await;
     eventually("all know of its death", || nodes.iter().all(|node| !node.rooms().is_alive(NodeId(4)))).await;
     let removed = async |dry_run: bool| operating(&rooms.cluster).remove_node(NodeId(4), dry_run).await;

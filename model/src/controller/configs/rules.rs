@@ -23,7 +23,10 @@ impl Image {
         name: &str,
     ) -> Result<&'static Key, Error> {
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(invalid(format!("The name of a config has 1 to {NAME_BYTES_MAX} bytes, not {}.", name.len())));
+            return Err(invalid(format!(
+                "A config name must be 1 to {NAME_BYTES_MAX} bytes long, not {}.",
+                name.len()
+            )));
         }
         if name == config::REDIS_VALUE && matches!(resource, ConfigResource::Topic(_)) {
             self.require_for_config(Level::V4, &format!("The topic config {name}"))?;

@@ -101,7 +101,7 @@ fn moves_may_change_their_goal_and_more_may_come() {
 fn a_node_is_drained_or_leaves_until_it_is_restored() {
     let mut world = World::new();
     let (drain, leave) = (OperationKind::Drain(NodeId(2)), OperationKind::Decommission(NodeId(2)));
-    assert_eq!(world.operate(Operate::Restore(NodeId(2))), Err("node 2 serves already".to_owned()));
+    assert_eq!(world.operate(Operate::Restore(NodeId(2))), Err("node 2 is already in service".to_owned()));
     assert_eq!(world.start(1, OperationKind::Drain(NodeId(9))), Err("node 9 is not registered".to_owned()));
     let id = world.start(2, drain).unwrap();
     assert_eq!(world.0.image().duty(NodeId(2)), Some(Duty::Drained));
@@ -119,7 +119,7 @@ fn draining_the_last_node_that_can_lead_a_partition_is_refused() {
     let mut world = World::new();
     let placed = world.0.image().topic("t").unwrap().partitions[0].nodes();
     world.start(1, OperationKind::Drain(placed[0])).unwrap();
-    assert!(world.start(2, OperationKind::Drain(placed[1])).unwrap_err().contains("nobody would be left"));
+    assert!(world.start(2, OperationKind::Drain(placed[1])).unwrap_err().contains("none can become its leader"));
     assert_eq!(world.0.image().duty(placed[1]), None);
     world.operate(Operate::Restore(placed[0])).unwrap();
     assert_eq!(world.start(3, OperationKind::Drain(placed[1])), Ok(2));

@@ -31,7 +31,7 @@ impl Image {
         }
         let table = &self.quotas().0;
         if change.sets_any() && table.len() >= QUOTAS_MAX && !table.contains_key(&change.entity) {
-            let why = format!("a cluster may have {QUOTAS_MAX} entries of quotas: remove some, or use a default");
+            let why = format!("a cluster can have at most {QUOTAS_MAX} quota entries: remove some, or use a default");
             return Err(Error::new(Code::PolicyViolation, why));
         }
         self.put_quota(change);

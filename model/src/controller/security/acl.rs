@@ -49,13 +49,13 @@ impl Acl {
         let why = if self.kind.kafka().is_none() || self.operation.kafka().is_none() {
             "queues, exchanges and `configure` are given by `flotilla user grant`, not by an ACL".to_owned()
         } else if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX {
-            format!("the name in an ACL has 1 to {NAME_BYTES_MAX} bytes")
+            format!("the name in an ACL must be 1 to {NAME_BYTES_MAX} bytes long")
         } else if self.kind == Kind::Cluster && self.name != CLUSTER_NAME {
-            format!("the only name of the cluster is {CLUSTER_NAME}")
+            format!("the name of the cluster resource must be {CLUSTER_NAME}")
         } else if !self.principal.split_once(':').is_some_and(is_named) || self.principal.len() > 2 * NAME_BYTES_MAX {
-            format!("a principal is written as {USER_TYPE}NAME")
+            format!("a principal must have the form {USER_TYPE}NAME")
         } else if self.host != ANY && self.host.parse::<IpAddr>().is_err() {
-            format!("the host in an ACL is an IP address or {ANY}")
+            format!("the host in an ACL must be an IP address or {ANY}")
         } else {
             return Ok(());
         };

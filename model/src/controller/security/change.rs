@@ -108,8 +108,8 @@ impl Security {
             SecurityChange::SetKeys { name, algorithm, keys: None } => self.delete_keys(name, algorithm)?,
             SecurityChange::FirstAuthority(first) if self.authority.is_none() => self.authority = Some(first),
             SecurityChange::FirstAuthority(_) => {
-                let why =
-                    "the cluster has a CA already: `flotilla tls ca` prints it, `flotilla tls rotate` replaces it";
+                let why = "the cluster already has a CA: `flotilla tls ca` prints it, `flotilla tls rotate` \
+                     replaces it";
                 return Err(Error::new(Code::DuplicateResource, why));
             }
             SecurityChange::NextAuthority(next) => self.add_authority(next)?,
@@ -118,7 +118,7 @@ impl Security {
             }
             SecurityChange::RequireTls(is_required) => self.switches.tls_required = is_required,
             SecurityChange::RequireLogin(false) if self.switches.authorization == Authorization::Closed => {
-                let why = "a closed cluster requires logins: run `flotilla acl mode open` first";
+                let why = "authentication is required while the ACL mode is closed: run `flotilla acl mode open` first";
                 return Err(Error::new(Code::PolicyViolation, why));
             }
             SecurityChange::RequireLogin(is_required) => self.switches.login_required = is_required,
@@ -149,12 +149,12 @@ impl Security {
         check_user_name(&name)?;
         let mut user = match (self.users.get(&name), expected) {
             (Some(_), Presence::Absent) => {
-                return Err(Error::new(Code::DuplicateResource, format!("the user '{name}' exists already")));
+                return Err(Error::new(Code::DuplicateResource, format!("the user '{name}' already exists")));
             }
             (Some(known), _) => User::clone(known),
             (None, Presence::Present) => return Err(no_user(&name)),
             (None, _) if self.users.len() >= USERS_MAX => {
-                return Err(Error::new(Code::PolicyViolation, format!("a cluster may have {USERS_MAX} users")));
+                return Err(Error::new(Code::PolicyViolation, format!("a cluster can have at most {USERS_MAX} users")));
             }
             (None, _) => User { id: self.changes + 1, ..User::default() },
         };
@@ -162,7 +162,7 @@ impl Security {
         user.tags = tags.unwrap_or(user.tags);
         user.password = password.unwrap_or(user.password);
         if stored(&Named((&name, &user))) > USER_BYTES_MAX {
-            let why = format!("the name, tags and salts of a user may have {USER_BYTES_MAX} bytes together");
+            let why = format!("the name, tags and salts of a user must not exceed {USER_BYTES_MAX} bytes in total");
             return Err(Error::new(Code::UnacceptableCredential, why));
         }
         self.users.insert(name, Arc::new(user));
@@ -199,7 +199,10 @@ impl Security {
 
     fn add_authority(&mut self, next: Authority) -> Result<(), Error> {
         if self.authority.is_none() {
-            return Err(Error::new(Code::ResourceNotFound, "the cluster has no CA: `flotilla tls init` makes one"));
+            return Err(Error::new(
+                Code::ResourceNotFound,
+                "the cluster has no CA: create one with `flotilla tls init`",
+            ));
         }
         if self.next_authority.is_some() {
             return Err(overtaken());

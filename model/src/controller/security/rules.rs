@@ -80,7 +80,10 @@ impl Rules {
     pub(super) fn put_grant(&mut self, grant: Grant) -> Result<(), Error> {
         let is_long = grant.expressions().iter().any(|(_, expression)| expression.len() > EXPRESSION_BYTES_MAX);
         if is_long || grant.place.exchange.as_ref().is_some_and(|exchange| exchange.len() > NAME_BYTES_MAX) {
-            let why = format!("an expression may have {EXPRESSION_BYTES_MAX} bytes, and a name {NAME_BYTES_MAX}");
+            let why = format!(
+                "an expression must not exceed {EXPRESSION_BYTES_MAX} bytes, and a name must not exceed \
+             {NAME_BYTES_MAX} bytes"
+            );
             return Err(Error::new(Code::InvalidRequest, why));
         }
 
@@ -109,7 +112,10 @@ impl Rules {
     fn resize(&mut self, count: usize, bytes: usize) -> Result<(), Error> {
         if count > RULES_MAX || bytes > RULES_BYTES_MAX {
             let most = RULES_BYTES_MAX >> 20;
-            let why = format!("a cluster may have {RULES_MAX} ACLs and as many grants, in {most} MiB: remove some");
+            let why = format!(
+                "a cluster can have at most {RULES_MAX} ACLs and as many grants, up to {most} MiB in total: \
+             remove some"
+            );
             return Err(Error::new(Code::PolicyViolation, why));
         }
         self.bytes = bytes;

@@ -141,7 +141,8 @@ pub fn check_user_name(name: &str) -> Result<(), Error> {
     let has_bad_letter = name.chars().any(|letter| letter.is_control() || letter == ':');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || has_bad_letter || matches!(name, "*" | "ANONYMOUS") {
         let rule = format!(
-            "a user's name has 1 to {NAME_BYTES_MAX} bytes without control characters or ':', and is neither * nor ANONYMOUS"
+            "a user name must have 1 to {NAME_BYTES_MAX} bytes without control characters or ':', and \
+             must not be * or ANONYMOUS"
         );
         return Err(Error::new(Code::UnacceptableCredential, rule));
     }

@@ -183,10 +183,13 @@ impl Image {
         check_name(name)?;
         spec.alternate.as_deref().map_or(Ok(()), check_name)?;
         if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
+            return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         if known.exchanges.len() >= limits::EXCHANGES_MAX {
-            return Err(TopologyError::Limit(format!("the vhost has {} exchanges", limits::EXCHANGES_MAX)));
+            return Err(TopologyError::Limit(format!(
+                "the vhost has reached its limit of {} exchanges",
+                limits::EXCHANGES_MAX
+            )));
         }
         known.put_exchange(name, spec);
         Ok(true)
@@ -233,7 +236,10 @@ impl Image {
         }
         check_binding(source.spec.kind, binding)?;
         if known.bindings.len() >= limits::BINDINGS_MAX && !source.bindings.has(binding) {
-            return Err(TopologyError::Limit(format!("the vhost has {} bindings", limits::BINDINGS_MAX)));
+            return Err(TopologyError::Limit(format!(
+                "the vhost has reached its limit of {} bindings",
+                limits::BINDINGS_MAX
+            )));
         }
         Ok(known.bind(binding))
     }
@@ -256,7 +262,7 @@ fn default_exchange() -> TopologyError {
 fn check_binding(kind: ExchangeKind, binding: &Binding) -> Result<(), TopologyError> {
     check_name(&binding.key)?;
     if size_of(&binding.arguments) > limits::ARGUMENT_BYTES_MAX {
-        return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
+        return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
     }
     match kind {
         ExchangeKind::ConsistentHash if weight_of(&binding.key).is_none() => Err(refused(format!(

@@ -218,7 +218,7 @@ impl Image {
             return Err(TopologyError::Precondition("a policy needs a name".to_owned()));
         }
         if size_of(&policy.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("a definition above {} bytes", limits::ARGUMENT_BYTES_MAX)));
+            return Err(TopologyError::Limit(format!("the definition exceeds {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         if known.policies.len() >= limits::POLICIES_MAX && !known.policies.contains_key(name) {
             return Err(TopologyError::Limit(format!("the vhost has {} policies", limits::POLICIES_MAX)));

@@ -113,7 +113,7 @@ impl Image {
             check_reserved(EntityKind::Queue, &name, vhost)?;
         }
         if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("arguments above {} bytes", limits::ARGUMENT_BYTES_MAX)));
+            return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
         // A declaration is retried after a lost reply. The retry must not bring back a queue that was deleted since.
         if self.was_deleted(topic) {
@@ -183,11 +183,14 @@ impl Image {
         let name = &topic.name;
         if topic.partitions.len() != 1 {
             let count = topic.partitions.len();
-            let why = format!("topic '{name}' has {count} partitions: only one of a single partition can be a queue");
+            let why =
+                format!("topic '{name}' has {count} partitions: only a topic with a single partition can be a queue");
             return Err(TopologyError::Precondition(why));
         }
         match self.queue_of_topic(topic.id) {
-            Some(other) => Err(TopologyError::Precondition(format!("topic '{name}' is of queue '{}'", other.name))),
+            Some(other) => {
+                Err(TopologyError::Precondition(format!("topic '{name}' belongs to queue '{}'", other.name)))
+            }
             None => Ok(()),
         }
     }
@@ -205,7 +208,7 @@ impl Image {
         }
         let create = CreateTopics { topics: vec![topic], validate_only: false, auto: false };
         self.create_topics(create, terms).into_iter().next().transpose()?;
-        let lost = || Error::new(Code::InvalidRequest, "the topic was not made");
+        let lost = || Error::new(Code::InvalidRequest, "the topic was not created");
         self.topic_by_id(id).cloned().ok_or_else(lost)
     }
 
@@ -263,7 +266,7 @@ impl Image {
 pub(in crate::controller) fn refuse_growth(image: &Image, topic: &Topic) -> Result<(), Error> {
     match image.queue_of_topic(topic.id) {
         Some(queue) => {
-            let message = format!("Topic '{}' is of queue '{}', which has one partition.", topic.name, queue.name);
+            let message = format!("Topic '{}' belongs to queue '{}', which has one partition.", topic.name, queue.name);
             Err(Error::new(Code::InvalidPartitions, message))
         }
         None => Ok(()),

@@ -61,7 +61,7 @@ impl Image {
         }
         let mut loads = Loads::of(&draft, terms);
         let made = draft.add_topic(new, &mut loads);
-        made.map_err(|error| TopologyError::Limit(format!("the log of Redis' strings: {error}")))?;
+        made.map_err(|error| TopologyError::Limit(format!("the log of Redis strings: {error}")))?;
 
         if let Some(log) = draft.index_strings() {
             draft.note_stream(&log, true);

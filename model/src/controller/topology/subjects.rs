@@ -113,7 +113,10 @@ impl Image {
         }
         let version = if known.is_some() { before.as_ref().map(|before| before.limits.version) } else { Some(0) };
         if version.map(|version| version + 1) != Some(put.stream.limits.version) {
-            return Err(TopologyError::Precondition(format!("stream '{}' exists, or was changed meanwhile", put.name)));
+            return Err(TopologyError::Precondition(format!(
+                "stream '{}' already exists, or was changed concurrently",
+                put.name
+            )));
         }
         self.check_subjects(vhost, &put)?;
 
@@ -144,7 +147,10 @@ impl Image {
         }
         let bindings = self.topology.vhost(vhost).map_or(0, |vhost| vhost.bindings.len());
         if bindings + put.stream.subjects.len() > limits::BINDINGS_MAX {
-            return Err(TopologyError::Limit(format!("the vhost has {} bindings", limits::BINDINGS_MAX)));
+            return Err(TopologyError::Limit(format!(
+                "the vhost has reached its limit of {} bindings",
+                limits::BINDINGS_MAX
+            )));
         }
         Ok(())
     }
@@ -163,7 +169,7 @@ impl Image {
         let queue = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
         if binding.source == SUBJECTS_EXCHANGE && queue.is_some_and(|queue| self.subject_stream(queue).is_some()) {
             return Err(TopologyError::AccessRefused(format!(
-                "only NATS' clients change the subjects of stream '{name}'"
+                "only NATS clients can change the subjects of stream '{name}'"
             )));
         }
         Ok(())

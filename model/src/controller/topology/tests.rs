@@ -157,7 +157,7 @@ fn a_topic_that_is_there_becomes_a_queue_and_stays_behind_it() {
     assert_eq!(world.delete("log"), Ok(()));
     assert!(world.machine.image().topic("log").is_some());
     let words = words(world.declare("wide", QueueSpec::default()));
-    assert_eq!(words, "topic 'wide' has 4 partitions: only one of a single partition can be a queue");
+    assert_eq!(words, "topic 'wide' has 4 partitions: only a topic with a single partition can be a queue");
     world.queue("log");
     let more = MorePartitions { topic: "log".to_owned(), count: 2, assignments: None };
     match world.apply(Command::CreatePartitions(CreatePartitions { topics: vec![more], validate_only: false })) {

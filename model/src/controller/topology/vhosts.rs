@@ -41,7 +41,7 @@ impl Image {
         }
         if stored(&metadata) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!(
-                "description and tags above {} bytes",
+                "the description and tags exceed {} bytes",
                 limits::ARGUMENT_BYTES_MAX
             )));
         }
@@ -75,7 +75,10 @@ impl Image {
             return Err(TopologyError::Precondition("a virtual host needs a name".to_owned()));
         }
         if self.topology.vhosts.len() >= limits::VHOSTS_MAX {
-            return Err(TopologyError::Limit(format!("there are {} virtual hosts already", limits::VHOSTS_MAX)));
+            return Err(TopologyError::Limit(format!(
+                "the cluster has reached its limit of {} virtual hosts",
+                limits::VHOSTS_MAX
+            )));
         }
         Arc::make_mut(&mut self.topology).vhosts.insert(Arc::from(name), Arc::new(Vhost::founded()));
         Ok(true)

@@ -91,7 +91,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
                 "internal": internal, "arguments": arguments(ArgumentsOf::Exchange, argument)?,
             });
             let exchange: ExchangeReport = post(at.address, "/v1/exchanges", &wanted).await?.json()?;
-            print(at.format, &exchange, |exchange| format!("exchange {} is there\n", exchange.name))?;
+            print(at.format, &exchange, |exchange| format!("declared exchange {}\n", exchange.name))?;
             absent::exchanges(at.address, at.vhost, &exchange.arguments).await;
         }
         Verb::Bind(binding) => bind(at, binding, DestinationKind::Exchange).await?,

@@ -47,7 +47,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Resume",
         section: "operations",
         fields: &[],
-        run: |request| Box::pin(steer(request, OperationState::Running, "goes on")),
+        run: |request| Box::pin(steer(request, OperationState::Running, "resumes")),
     },
     Action {
         name: "cancel",

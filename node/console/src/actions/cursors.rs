@@ -46,7 +46,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     let CursorRedriven { revived, stayed } = redriven;
     let messages = counted(revived, "dead message");
     if request.is_confirmed() {
-        return Ok(Step::Done(format!("Made {messages} unread again."), page_of_cursor(request)));
+        return Ok(Step::Done(format!("Marked {messages} as unread."), page_of_cursor(request)));
     }
 
     Ok(Step::Plan(html! {

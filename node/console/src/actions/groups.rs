@@ -78,7 +78,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
         .members;
     let members = counted(members as u64, "member");
     if request.is_confirmed() {
-        let message = format!("The partitions are shared anew among {members}.");
+        let message = format!("The partitions are being reassigned among {members}.");
         return Ok(Step::Done(message, url("group", &[("group", &id)])));
     }
     Ok(Step::Plan(paragraph(format!(

@@ -98,7 +98,7 @@ async fn redrive(request: &Request) -> Result<Step> {
         }));
     }
     for (reason, stayed) in &round.stayed {
-        message += &format!(" {stayed} stayed: {reason}.");
+        message += &format!(" {stayed} not moved: {reason}.");
     }
     if round.stayed.is_empty() {
         Ok(Step::Done(message, queue_url("queue", &queue)))

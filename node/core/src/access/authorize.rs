@@ -72,7 +72,7 @@ impl Access {
             self.note_lack(caller, &right, is_served);
             if switches.authorization == Authorization::Closed && !is_served {
                 self.note_companions(caller, &right, || guarded.rights(operation, &image));
-                self.note_refusal(caller, "a right is missing: ", format_args!("{right}; {verdict}"));
+                self.note_refusal(caller, "missing permission: ", format_args!("{right}; {verdict}"));
                 return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right) });
             }
         }

@@ -47,12 +47,12 @@ impl AccessDecision {
 impl fmt::Display for AccessDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Role(role) => write!(f, "the role {} allows it", role.name()),
-            Self::Acl(acl) => write!(f, "an ACL says: {acl}"),
-            Self::Granted(grant) => write!(f, "it is within the grant of {grant}"),
-            Self::NotGranted(grant) => write!(f, "it is outside the grant of {grant}"),
-            Self::Unrestricted => f.write_str("no rule forbids it"),
-            Self::NoAcl => f.write_str("no ACL allows it"),
+            Self::Role(role) => write!(f, "the role {} allows the request", role.name()),
+            Self::Acl(acl) => write!(f, "an ACL applies: {acl}"),
+            Self::Granted(grant) => write!(f, "the request is covered by the grant of {grant}"),
+            Self::NotGranted(grant) => write!(f, "the request is not covered by the grant of {grant}"),
+            Self::Unrestricted => f.write_str("no rule denies the request"),
+            Self::NoAcl => f.write_str("no ACL allows the request"),
             Self::NoGrant => f.write_str("the user has no grant in this virtual host"),
             Self::NoTopicPermission { .. } => f.write_str("no grant allows this subject"),
             Self::NoUser => f.write_str("the cluster has no such user"),

@@ -120,8 +120,8 @@ impl Cluster {
         let left = self.leaderships_to_pass(node);
         if left == 0 {
             let note = match self.router.partitions_led_by(node) {
-                0 => "it leads nothing".to_owned(),
-                kept => format!("it leads only {kept} partition(s) that no other node can lead"),
+                0 => "the node leads no partitions".to_owned(),
+                kept => format!("the node leads only {kept} partition(s) that no other node can lead"),
             };
             return self.finish(operation, note).await;
         }

@@ -40,7 +40,7 @@ pub enum NotBegun {
     )]
     Stranded(String),
     /// Replicas have no other place.
-    #[error("{} replica(s) have no other place. {}", .0.len(), past_stays(.0))]
+    #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), past_stays(.0))]
     NoPlace(Vec<Stay>),
     /// The node is still in use, in these ways.
     #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
@@ -73,17 +73,16 @@ fn past_risks(risks: &[Risk]) -> String {
 fn past_stays(stays: &[Stay]) -> String {
     let way = |stay: &Stay| match stay.why {
         Why::NoNode(_) if has_shard_replication(&stay.topic) => {
-            "`flotilla cluster config set offsets.topic.replication.factor=1` lets consumer groups and Redis' strings \
-             do with fewer."
+            "`flotilla cluster config set offsets.topic.replication.factor=1` reduces the replicas that \
+             consumer groups and Redis strings need."
         }
         Why::NoNode(_) => {
-            "Start or add a node, or lower the replicas with `flotilla topic alter NAME --replication N`. `--force` \
-             drops this node's replica wherever a majority of the others is in sync."
+            "Start or add a node, or lower the replication factor with `flotilla topic alter NAME \
+             --replication N`. `--force` drops this node's replica wherever a majority of the others is \
+             in sync."
         }
         Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
-        Why::NoMajority | Why::Down(_) => {
-            "Start the missing nodes, or give the topic up with `flotilla topic rm NAME`."
-        }
+        Why::NoMajority | Why::Down(_) => "Start the missing nodes, or delete the topic with `flotilla topic rm NAME`.",
         Why::Changing => "Wait for the moves that `flotilla operation ls` shows.",
     };
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
@@ -228,7 +227,7 @@ impl Cluster {
                 MoveState::Done => drop(progress.done.insert(place)),
                 MoveState::Overtaken if planted::is(Bug::OvertakenAwaited) => {}
                 MoveState::Overtaken => {
-                    progress.note = format!("{}-{} is left to another change", one.topic, one.index);
+                    progress.note = format!("skipped {}-{}: another change superseded the move", one.topic, one.index);
                     progress.done.insert(place);
                 }
                 MoveState::Waiting | MoveState::Copying if self.is_lost(one) => {
@@ -239,7 +238,7 @@ impl Cluster {
                             begun.push((place, change(image, &moved, Wanted::On(to.clone()))));
                             progress.changed.insert(place, to);
                         }
-                        None => progress.note = format!("no living node could take {}-{}", one.topic, one.index),
+                        None => progress.note = format!("no running node can take {}-{}", one.topic, one.index),
                     }
                 }
                 MoveState::Waiting if *free > 0 => {
@@ -269,12 +268,12 @@ impl Cluster {
             if self.image().is_used(node) {
                 match self.plan_leaving(node, false).await {
                     Ok(more) => progress.more = more.moves,
-                    Err(why) => progress.note = format!("to begin anew, cancel this operation: {why}"),
+                    Err(why) => progress.note = format!("cancel this operation and start it again: {why}"),
                 }
                 return self.record(operation, progress).await;
             }
             if self.has_vote_to_pass(node) {
-                progress.note = "the node still votes in the controller's group".to_owned();
+                progress.note = "the node is still a voter of the controller".to_owned();
                 return self.record(operation, progress).await;
             }
         }

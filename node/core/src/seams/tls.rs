@@ -37,7 +37,7 @@ pub use {
 };
 
 const VERSION_1: &str = "has X.509 version 1";
-const OF_A_CA: &str = "is a CA's (CA:TRUE)";
+const OF_A_CA: &str = "is a CA certificate (CA:TRUE)";
 const NEW_KEY: &str = "`openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out new.key`";
 
 /// Why a certificate cannot be used. No text holds a part of a key.
@@ -134,9 +134,10 @@ impl Identity {
 /// The end of a sentence about a certificate with `flaw`, whose key is in the file `key`.
 fn refused_for(flaw: &str, key: &str) -> String {
     format!(
-        "{flaw}, which Flotilla's nodes, commands and library refuse of a peer: make another with `openssl req -x509 \
-         -key {key} -subj /CN=NAME -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST -days 365 \
-         -out new.pem`, and add `-CA ca.pem -CAkey ca.key` for a CA to sign it"
+        "{flaw}, so Flotilla's nodes, CLI and library reject it: create a new certificate with `openssl \
+         req -x509 -key {key} -subj /CN=NAME -addext basicConstraints=CA:FALSE -addext \
+         subjectAltName=DNS:HOST -days 365 -out new.pem`, and add `-CA ca.pem -CAkey ca.key` for a CA to \
+         sign it"
     )
 }
 

@@ -88,7 +88,7 @@ fn version_1_and_a_ca_are_served_with_a_warning() {
     let of_ca = "-x509 -addext basicConstraints=CA:TRUE";
     // From 3.2 on, openssl makes version 1 only on demand.
     let of_version_1 = if openssl("list -options req", "").contains("x509v1") { "-x509v1" } else { "-x509" };
-    for (options, flaw) in [(of_version_1, "a.pem has X.509 version 1"), (of_ca, "a.pem is a CA's")] {
+    for (options, flaw) in [(of_version_1, "a.pem has X.509 version 1"), (of_ca, "a.pem is a CA certificate")] {
         let identity = identity(&with_key("P-256", options)).unwrap();
         assert!(Server::new(&identity, None).is_ok());
         assert!(identity.warnings().concat().contains(flaw), "{flaw}");
