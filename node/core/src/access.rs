@@ -37,7 +37,7 @@ use tokio::time::timeout;
 use crate::base::{Base, Membership};
 use crate::config::{self, Secret};
 use crate::peer::hello::NO_SECRET;
-use crate::peer::security::NodeSecurity;
+use crate::rpc::security::NodeSecurity;
 use crate::seams::tls;
 
 pub use authorize::Forbidden;

@@ -32,6 +32,6 @@ pub use pieces::OnFrames;
 pub use place::{Archive, OnProgress, Progress, Step};
 pub use writer::PointWriter;
 
-pub use crate::peer::archive::{CopyProgress, RoundCount, StoredPoint};
+pub use crate::rpc::archive::{CopyProgress, RoundCount, StoredPoint};
 pub use archiver::{Archiver, ArchiverError};
 pub use status::{ArchiveStatus, RoundState, RoundTicket};

@@ -29,4 +29,4 @@ pub use restore::{NewCluster, RestoreOptions};
 pub use sink::{FolderSink, Held, Piece, Sink};
 pub use source::{BackupError, Backups, KEEP_INTERVAL};
 
-pub use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
+pub use crate::rpc::backups::{Indexes, NodeCut, ReplicaCut};

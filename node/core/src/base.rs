@@ -5,7 +5,6 @@ mod ask;
 mod context;
 mod current;
 mod error;
-pub mod message;
 mod pace;
 mod pattern;
 mod policies;

@@ -40,9 +40,9 @@ use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
 use crate::base::Base;
 use crate::log_limit::LogLimit;
 
-pub use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-pub use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
-pub use crate::peer::questions::{Channels, Member, NodeState, Quorum};
+pub use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+pub use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
+pub use crate::rpc::questions::{Channels, Member, NodeState, Quorum};
 pub use auto_create::random_topic_id;
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};

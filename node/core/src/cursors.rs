@@ -32,19 +32,19 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use self::handle::{CURSOR, Handle};
 use self::queue::gateway::{Link, LinkKey};
 use crate::base::Base;
-use crate::base::message::{Content, Death};
 use crate::cluster::Cluster;
 use crate::log::Log;
+use crate::message::{Content, Death};
 
-pub use crate::peer::cursors::{
+pub use crate::rpc::cursors::{
     CursorBound, CursorDeliveries, CursorFigures, CursorMessage, CursorMessageState, ReachedBound, StringsState,
 };
-pub use crate::peer::streams::{
+pub use crate::rpc::streams::{
     ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, Lifetime, LoadStep, PendingQuery, PullError,
     RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest,
     TrimStrategy,
 };
-pub use crate::peer::streams::{IdleClaim, IdleMessage};
+pub use crate::rpc::streams::{IdleClaim, IdleMessage};
 pub use acquired::{Acquired, AcquiredRange};
 pub use named::gateway::acquisition::{AcquireRequest, ShareOutcome};
 pub use named::gateway::handover::Handover;

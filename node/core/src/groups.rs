@@ -24,15 +24,15 @@ use crate::access::{self, Guarded, Permit, Read, Run};
 use crate::base::{AskError, Base};
 use crate::cluster::{Cluster, random_topic_id};
 use crate::log::Log;
-use crate::peer::requests;
 use crate::router::LocalPartition;
 use crate::router::shard::GroupRequest;
+use crate::rpc::requests;
 
-pub use crate::peer::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
-pub use crate::peer::transactions::{
+pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
+pub use crate::rpc::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
+pub use crate::rpc::transactions::{
     PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
 };
-pub use crate::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
 pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::ShownGroup;
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};

@@ -14,15 +14,18 @@ pub mod cursors;
 #[cfg(test)]
 mod golden_tests;
 pub mod groups;
+pub mod keys;
 pub mod listening;
 pub mod log;
 mod log_limit;
+pub mod message;
 pub mod metrics;
 pub mod monitor;
 pub mod peer;
 pub mod queues;
 pub mod rooms;
 pub mod router;
+pub mod rpc;
 pub mod run;
 pub mod seams;
 mod services;

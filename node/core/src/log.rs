@@ -31,9 +31,7 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::base::Base;
 
-pub use crate::peer::tools::{
-    LabelledRecord, LastDeath, LogState, RecordFilter, RecordView, ReplicaState, Uncommitted,
-};
+pub use crate::rpc::tools::{LabelledRecord, LastDeath, LogState, RecordFilter, RecordView, ReplicaState, Uncommitted};
 pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};

@@ -28,7 +28,7 @@ use crate::groups::Groups;
 use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
-pub use crate::peer::tools::{ChartTarget, Point, Span};
+pub use crate::rpc::tools::{ChartTarget, Point, Span};
 pub use archive::{archive_findings, archive_lines};
 pub use consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
 pub use consumers::ConsumerList;

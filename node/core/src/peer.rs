@@ -1,14 +1,8 @@
 //! Communication between nodes: one listener, up to five outgoing connections (lanes) per node, heartbeats, and
 //! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
 //! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
-pub mod archive;
-pub mod backups;
-pub mod channels;
-pub mod clients;
 pub mod clock;
 pub mod connector;
-pub mod cursors;
-pub mod digests;
 pub mod directory;
 pub mod frame;
 pub mod heartbeat;
@@ -19,15 +13,7 @@ pub mod memory;
 pub mod messages;
 mod opening;
 mod proof;
-pub mod questions;
-pub mod queues;
 pub mod refusal;
-pub mod requests;
-pub mod security;
-pub mod streams;
-pub mod subjects;
-pub mod tools;
-pub mod transactions;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,6 +29,7 @@ use raft::{Lane, TransportError};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
+use crate::rpc::questions::Question;
 use crate::seams::formats::BASELINE;
 use crate::seams::{Net, Stop};
 use crate::tasks::Tasks;
@@ -53,7 +40,6 @@ use hello::Hello;
 use link::{Failure, Link};
 use listener::Services;
 use messages::{BootstrapRequest, BootstrapResponse};
-use questions::Question;
 
 /// How long a bootstrap request waits for its answer: a join includes a controller commit.
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);

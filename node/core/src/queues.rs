@@ -6,7 +6,6 @@ mod engine;
 mod entries;
 pub mod headers;
 mod history;
-mod keys;
 mod operate;
 mod peek;
 pub mod publication;
@@ -33,11 +32,11 @@ pub use crate::cursors::{
     PeekState, PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
     Subscription,
 };
-pub use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
+pub use crate::keys::{ExpireIf, KeyPage, KeyType, NewString, SetOutcome, ValueTest};
+pub use crate::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
 pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words, stream_config};
 pub use history::{NotTrimmed, Trimmed};
-pub use keys::{ExpireIf, KeyPage, KeyType, NewString, SetOutcome, ValueTest};
 pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;
 pub use redrive::Redriven;
@@ -89,7 +88,7 @@ impl Queues {
         &self.0.cursors
     }
 
-    fn access(&self) -> &Access {
+    pub(crate) fn access(&self) -> &Access {
         self.0.cluster.access()
     }
 }

@@ -10,16 +10,16 @@ use crate::cluster::ClientScope;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cursors::digest;
 use crate::peer::clock::ClockReport;
-use crate::peer::cursors::ActiveConsumer;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
-use crate::peer::questions::{Answered, Question};
 use crate::peer::refusal::RemoteError;
-use crate::peer::subjects;
-use crate::peer::tools::{Request, Response};
 use crate::rooms::Rooms;
 use crate::router::{PeerState, Router};
+use crate::rpc::cursors::ActiveConsumer;
+use crate::rpc::questions::{Answered, Question};
+use crate::rpc::subjects;
+use crate::rpc::tools::{Request, Response};
 
 /// The services of one node.
 pub struct NodeServices {

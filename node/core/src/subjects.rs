@@ -28,10 +28,10 @@ use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::cursors::Cursors;
-use crate::peer::subjects::Interest;
 use crate::queues::Queues;
+use crate::rpc::subjects::Interest;
 
-pub use crate::peer::subjects::{ChannelKind, PushConsumer};
+pub use crate::rpc::subjects::{ChannelKind, PushConsumer};
 pub use channel_table::{ChannelMessage, ChannelReceiver};
 pub use channels::{ChannelError, ChannelSession, Confirmation};
 pub use route::RouteResult;

@@ -3,8 +3,8 @@
 use std::cell::LazyCell;
 use std::mem::take;
 
-use node_core::base::message::{ENVELOPE, PROPERTIES, REDIS_VALUE, ROUTING_KEY, envelope, is_marked};
 use node_core::cursors::StreamEntry;
+use node_core::message::{ENVELOPE, PROPERTIES, REDIS_VALUE, ROUTING_KEY, envelope, is_marked};
 use node_core::subjects::is_requester;
 use wire::kafka::batch::Record;
 use wire::nats::Headers;

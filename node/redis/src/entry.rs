@@ -2,8 +2,8 @@
 //! Invariant: an entry comes back with the fields that it was added with, in their order.
 use bytes::Bytes;
 use model::stream::Id;
-use node_core::base::message::{REDIS_VALUE, RESERVED, envelope};
 use node_core::cursors::StreamEntry;
+use node_core::message::{REDIS_VALUE, RESERVED, envelope};
 use wire::Decimal;
 use wire::resp::{Protocol, Reply, put_array, put_bulk, put_joined_bulk};
 
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
     use crate::words::split;
-    use node_core::base::message::record;
+    use node_core::message::record;
 
     fn fields(key: Option<&[u8]>, parts: &Parts<'_>) -> String {
         let mut batch = BatchBuilder::new(Compression::None);

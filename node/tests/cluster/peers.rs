@@ -13,8 +13,8 @@ use node::peer::directory::{Directory, Member};
 use node::peer::hello::{self, Hello};
 use node::peer::listener::{self, Server, Services};
 use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
-use node::peer::questions::{Answered, Question};
 use node::peer::refusal::RemoteError;
+use node::rpc::questions::{Answered, Question};
 use node::seams::formats::HELLO;
 use node::seams::{Net, Stop, Stopper, TcpNet};
 use node::tasks::Tasks;
@@ -56,8 +56,8 @@ impl Services for Echo {
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
         Box::pin(async { Ok((head, body)) })
     }
-    fn subjects(&self, _: NodeId, _: node::peer::subjects::Batch, _: &[u8]) -> node::peer::subjects::Taken {
-        node::peer::subjects::Taken { knows_sender: true }
+    fn subjects(&self, _: NodeId, _: node::rpc::subjects::Batch, _: &[u8]) -> node::rpc::subjects::Taken {
+        node::rpc::subjects::Taken { knows_sender: true }
     }
     fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<node::peer::messages::Outlook>) {}
     fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>> {

@@ -2,7 +2,7 @@
 use model::{GroupId, NodeId};
 use node::base::AskError;
 use node::peer::refusal::RemoteError;
-use node::peer::requests::{Quorum, Sizes, State};
+use node::rpc::requests::{Quorum, Sizes, State};
 use node::seams::formats::Formats;
 
 use crate::cluster::world::{World, eventually};

@@ -17,7 +17,7 @@ use model::controller::topology::{Arguments, ExchangeSpec, Queue, QueueSpec};
 use model::cursor::ackset::Verdict;
 use model::exchange::{Binding, Destination, ExchangeKind};
 use node::access::{Caller, Permit};
-use node::base::message::Content;
+use node::message::Content;
 use node::queues::{
     ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStats, Subscription,
 };

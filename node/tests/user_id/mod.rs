@@ -2,9 +2,9 @@
 use harness::nats::{Message, Nats};
 use model::controller::security::{Role, SecurityChange, UserChange};
 use node::access::{Caller, Permit, Principal};
-use node::base::message::{Content, PROPERTIES};
 use node::cursors::{RangeBound, ReadRange};
 use node::log::NewRecord;
+use node::message::{Content, PROPERTIES};
 use node::seams::formats::Formats;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use node_core::base::message::Content;
 use node_core::listening::UNIT_BYTES;
+use node_core::message::Content;
 use node_core::metrics::ApiLabel;
 use tokio::time::Instant;
 use wire::amqp::method::basic;

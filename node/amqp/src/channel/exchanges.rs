@@ -4,7 +4,7 @@ use model::controller::security::Resource;
 use model::controller::topology::ExchangeSpec;
 use model::exchange::{Binding, Destination};
 use node_core::access::Describe;
-use node_core::base::message::key_text;
+use node_core::message::key_text;
 use wire::amqp::ShortStr;
 use wire::amqp::Table;
 use wire::amqp::method::exchange::{self, Method};

@@ -2,8 +2,8 @@
 //! Invariant: an unroutable mandatory message is returned before it is confirmed.
 
 use futures::future::FutureExt;
-use node_core::base::message::Content;
 use node_core::listening::RequestPermit;
+use node_core::message::Content;
 use node_core::queues::publication::{
     InvalidMessage, NotConfirmed, Publication, PublishOutcome, PublishRequest, Routing,
 };

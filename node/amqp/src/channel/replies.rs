@@ -2,7 +2,7 @@
 //! address bypass all queues and arrive at most once, while its channel is open.
 
 use node_core::access::Rate;
-use node_core::base::message::{Content, envelope, record};
+use node_core::message::{Content, envelope, record};
 use node_core::queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
 use wire::amqp::ShortStr;
 use wire::amqp::method::{basic, queue};

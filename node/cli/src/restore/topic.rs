@@ -15,7 +15,7 @@ use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use model::record::BatchKind;
 use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
-use node_core::base::message::{Content, PROPERTIES};
+use node_core::message::{Content, PROPERTIES};
 use node_core::queues::StreamDeclaration;
 use node_core::seams::{Clock, SystemClock};
 use serde_json::json;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Access, Caller, Principal};
-use crate::peer::security::InsecureClient;
+use crate::rpc::security::InsecureClient;
 
 const VISITORS_MAX: usize = 1_000;
 /// Longer than the pause of a scraper or a health check.

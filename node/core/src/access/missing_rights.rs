@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::family::{Family, is_of_subjects, subject_of};
 use super::{Access, Caller, Principal};
-use crate::peer::security::Lack;
+use crate::rpc::security::Lack;
 
 const LACKS_MAX: usize = 4_000;
 

@@ -19,9 +19,9 @@ use crate::base::AskError;
 use crate::cluster::{Cluster, NotSet, outcome};
 use crate::config::ArchiveConfig;
 use crate::config::units::show_duration;
-use crate::peer::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{ArchiverState, BeginRound, ProbeArchive};
+use crate::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound};
+use crate::rpc::requests::{ArchiverState, BeginRound, ProbeArchive};
 use crate::seams::EngineFactory;
 
 const DEFAULTS: ArchiveSettings = ArchiveSettings { is_on: false, every_ms: 60_000, keep_ms: 7 * 86_400_000 };

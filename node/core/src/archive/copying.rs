@@ -21,7 +21,7 @@ use super::point::blocking;
 use super::writer::PointWriter;
 use crate::backup::{CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
 use crate::config::ArchivePlace;
-use crate::peer::archive::CopyProgress;
+use crate::rpc::archive::CopyProgress;
 use crate::seams::ObjectError;
 
 /// Shorter than the time for which `on` waits.

@@ -14,7 +14,7 @@ use super::place::Archive;
 use super::status;
 use super::term::{Basis, Term};
 use crate::backup::CopyError;
-use crate::peer::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
+use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
 use crate::seams::Stop;
 
 /// A node that does not archive asks the others twice in an interval, and at least so often.

@@ -7,7 +7,7 @@ use model::controller::ArchiveSettings;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::peer::archive::{ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
+use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
 
 /// So many intervals may pass without a good round.
 const STALE_INTERVALS: u64 = 3;

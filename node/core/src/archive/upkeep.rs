@@ -13,7 +13,7 @@ use super::error::FormatError;
 use super::listing::Listing;
 use super::place::Archive;
 use super::term::{Basis, Term};
-use crate::peer::requests::Sizes;
+use crate::rpc::requests::Sizes;
 
 /// A pass lists the archive, so it follows a round only after this part of `keep`, or after an hour.
 const PASS_PART: u32 = 20;

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use model::{GroupId, NodeId};
 use raft::backup::Progress;
 
-use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
+use crate::rpc::backups::{Indexes, NodeCut, ReplicaCut};
 
 /// The replica to copy, and how far.
 #[derive(Clone, Copy, Debug)]

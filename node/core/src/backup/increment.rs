@@ -13,7 +13,7 @@ use raft::backup::Frame;
 use super::outcome::{CopiedGroup, CopyError};
 use super::plan::{Plan, Replica, Source};
 use super::sink::{Held, Piece};
-use crate::peer::backups::Indexes;
+use crate::rpc::backups::Indexes;
 
 /// How a source relates to what the sink holds.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use model::{GroupId, NodeId};
 
-use crate::peer::backups::{Indexes, NodeCut};
+use crate::rpc::backups::{Indexes, NodeCut};
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeError {

@@ -18,10 +18,10 @@ use super::source::{BackupError, Backups, KEEP_INTERVAL, PAUSE_MAX};
 use crate::access::Caller;
 use crate::base::AskError;
 use crate::cluster::Cluster;
-use crate::peer::backups::{BackupAnswer, BackupStep, Frames, GROUPS_PER_QUESTION, Indexes, NodeCut};
-use crate::peer::questions::Answered;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{EndBackup, PauseForBackup, ReadCut, ReleaseCuts, ResumeForBackup, StandIn};
+use crate::rpc::backups::{BackupAnswer, BackupStep, Frames, GROUPS_PER_QUESTION, Indexes, NodeCut};
+use crate::rpc::questions::Answered;
+use crate::rpc::requests::{EndBackup, PauseForBackup, ReadCut, ReleaseCuts, ResumeForBackup, StandIn};
 
 /// Clients meet this pause every minute, so one that fails ends sooner than a backup's where the cluster's size allows.
 const PAUSE_LIMIT_MIN: Duration = Duration::from_millis(500);

@@ -10,7 +10,7 @@ use super::choice::ChosenReplica;
 use super::folder::LeftOut;
 use super::nodes::{NodeError, Obstacles};
 use super::sink::Held;
-use crate::peer::backups::{Indexes, NodeCut};
+use crate::rpc::backups::{Indexes, NodeCut};
 
 /// The moment of a copy, and where to find it.
 #[derive(Default)]
@@ -133,7 +133,7 @@ mod tests {
     use raft::backup::Progress;
 
     use super::*;
-    use crate::peer::backups::ReplicaCut;
+    use crate::rpc::backups::ReplicaCut;
 
     #[test]
     fn a_last_node_names_the_partitions_of_its_unapplied_metadata_and_those_that_it_still_opens() {

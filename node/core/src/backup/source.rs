@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::access::{self, Caller, RequiredAccess};
 use crate::cluster::Cluster;
-use crate::peer::backups::{Indexes, NodeCut, ReplicaCut};
+use crate::rpc::backups::{Indexes, NodeCut, ReplicaCut};
 
 /// Clients get no acknowledgement during a pause.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);

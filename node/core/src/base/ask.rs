@@ -9,9 +9,9 @@ use tokio::time::timeout;
 use super::Base;
 use crate::peer::Peers;
 use crate::peer::link::Failure;
-use crate::peer::questions::{Answered, Question};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{Effect, Request};
+use crate::rpc::questions::{Answered, Question};
+use crate::rpc::requests::{Effect, Request};
 
 /// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,7 +8,7 @@ use model::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Base, Error};
-use crate::peer::requests::{LastIndex, Request};
+use crate::rpc::requests::{LastIndex, Request};
 
 /// How long a check of the image may take, election of a controller included, and how long its result holds.
 const CHECK_WITHIN: Duration = Duration::from_secs(3);

@@ -8,8 +8,8 @@ use model::{NodeId, TopicId};
 use tokio::time::Instant;
 use wire::amqp::{Properties, Value};
 
-use super::message::Content;
 use super::{Base, PartitionRef};
+use crate::message::Content;
 
 pub const SHARE: &str = "flotilla.trace";
 

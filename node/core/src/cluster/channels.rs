@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use model::GroupId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::peer::channels::ChannelReport;
+use crate::rpc::channels::ChannelReport;
 
 /// The channels of one connection by number. The entry of a closed channel stays empty until its number is used again.
 #[derive(Default)]

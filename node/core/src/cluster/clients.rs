@@ -8,8 +8,8 @@ use model::NodeId;
 use super::connections::ClientScope;
 use super::{Cluster, ClusterAdmin};
 use crate::base::{AskError, Gathered};
-use crate::peer::clients::{ClientReport, ConnectionReport};
-use crate::peer::requests;
+use crate::rpc::clients::{ClientReport, ConnectionReport};
+use crate::rpc::requests;
 
 impl ClusterAdmin {
     /// Closes the named AMQP connection on whichever node has it. Returns whether it existed.

@@ -19,8 +19,8 @@ use super::tally::Tally;
 use crate::access::{Caller, Throttle};
 use crate::log_limit::LogLimit;
 use crate::metrics::ListenerLabel;
-use crate::peer::channels::ChannelReport;
-use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
+use crate::rpc::channels::ChannelReport;
+use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport};
 use crate::seams::{ByteMeter, Stream};
 
 /// How often connections are checked for deleted virtual hosts.

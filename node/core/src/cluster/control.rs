@@ -21,7 +21,7 @@ use crate::access::{IdempotentWrite, Permit, Run};
 use crate::base::Error;
 use crate::peer::link::Failure;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::AwaitImage;
+use crate::rpc::requests::AwaitImage;
 
 /// How long a command may take, election of a controller included.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -16,9 +16,9 @@ use utoipa::ToSchema;
 
 use super::Cluster;
 use crate::metrics::DifferenceLabel;
-use crate::peer::digests::{NodeDigests, ReplicaDigests};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests;
+use crate::rpc::digests::{NodeDigests, ReplicaDigests};
+use crate::rpc::requests;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

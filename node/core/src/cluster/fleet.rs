@@ -7,7 +7,7 @@ use model::controller::{Duty, Image};
 use model::{GroupId, NodeId, PartitionIndex};
 
 use super::Cluster;
-use crate::peer::requests::Sizes;
+use crate::rpc::requests::Sizes;
 
 /// Kafka's name for the controller's log, used in the list of partitions at risk.
 const CONTROLLER: &str = "__cluster_metadata";

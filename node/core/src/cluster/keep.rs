@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Cluster;
 use super::ClusterAdmin;
 use super::leadership::TransferError;
-use crate::peer::requests::AwaitImage;
+use crate::rpc::requests::AwaitImage;
 
 /// How often a drained node looks for leaderships.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 use super::Cluster;
 use super::ClusterAdmin;
 use crate::base::{AskError, PartitionRef};
-use crate::peer::questions::Quorum;
-use crate::peer::requests::{self, HandOver, Request};
 use crate::router::Leadership;
+use crate::rpc::questions::Quorum;
+use crate::rpc::requests::{self, HandOver, Request};
 
 /// How often the router is polled for the new leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,8 +2,8 @@
 use futures::future::join_all;
 
 use super::{Cluster, NodeReport};
-use crate::peer::questions::NodeState;
-use crate::peer::requests;
+use crate::rpc::questions::NodeState;
+use crate::rpc::requests;
 use crate::seams::files::Files;
 use crate::seams::process;
 

@@ -5,9 +5,9 @@ use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
 use super::Cluster;
-use crate::peer::questions::{Member, Quorum};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{AwaitImage, Request};
+use crate::rpc::questions::{Member, Quorum};
+use crate::rpc::requests::{AwaitImage, Request};
 
 impl Cluster {
     pub(crate) async fn hand_over_here(&self, group: GroupId, to: NodeId) -> Result<(), RemoteError> {

@@ -11,8 +11,8 @@ use utoipa::ToSchema;
 use super::{Cluster, NotSecured, SecuritySwitch};
 use crate::access::{AccessDecision, Caller, CheckedResource, Family, Guarded, Remedy, placed, remedies};
 use crate::base::Gathered;
-use crate::peer::requests;
-use crate::peer::security::{InsecureClient, Lack};
+use crate::rpc::requests;
+use crate::rpc::security::{InsecureClient, Lack};
 
 /// The result of a permission check.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]

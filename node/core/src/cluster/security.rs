@@ -13,8 +13,8 @@ use model::named::Named;
 use super::{Cluster, outcome};
 use crate::access::{self, Caller, Permit, RequiredAccess, check_expressions, passwords};
 use crate::base;
-use crate::peer::requests::{self, AwaitImage};
-use crate::peer::security::{InsecureClient, NodeSecurity};
+use crate::rpc::requests::{self, AwaitImage};
+use crate::rpc::security::{InsecureClient, NodeSecurity};
 use crate::seams::tls;
 
 const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";

@@ -83,8 +83,8 @@ pub(super) mod tests {
     use wire::kafka::batch::BatchBuilder;
 
     use super::*;
-    use crate::base::message::view;
     use crate::log::placed;
+    use crate::message::view;
 
     /// A batch of ten offsets, with the records that compaction has left.
     pub(in crate::cursors) fn batch(base_offset: i64, codec: Compression, is_left: fn(i64) -> bool) -> StoredBatch {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::letters::share_target;
 use super::{CURSOR, Cursors, Handle, NamedCursor};
-use crate::peer::cursors::{CursorBound, ReachedBound};
-use crate::peer::requests::ReachedBounds;
+use crate::rpc::cursors::{CursorBound, ReachedBound};
+use crate::rpc::requests::ReachedBounds;
 
 /// The bounds that one node's answer names. A spent budget may fill thousands of windows, and each key costs a read.
 const ANSWER_MAX: usize = 32;

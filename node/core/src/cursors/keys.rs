@@ -19,11 +19,11 @@ use super::page::PAGE_BYTES;
 use super::queue::records::Visible;
 use super::{Cursors, Handle};
 use crate::base::Error;
-use crate::base::message::unpacker::Unpacker;
-use crate::base::message::{REDIS_VALUE, ROUTING_KEY, view};
+use crate::message::unpacker::Unpacker;
+use crate::message::{REDIS_VALUE, ROUTING_KEY, view};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests;
-use crate::peer::tools::HotKey;
+use crate::rpc::requests;
+use crate::rpc::tools::HotKey;
 
 /// The least time between two counts of a full window's keys, since a count looks at every place.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ pub(super) use self::of_named::{keeps_letters, share_target};
 pub(super) use self::of_queue::OfQueue;
 use super::queue::records::Visible;
 use super::{CURSOR, Cursors, Handle, PublishOptions, STRAY};
-use crate::peer::queues::{DeadLetter, Request, Response};
+use crate::rpc::queues::{DeadLetter, Request, Response};
 
 /// The pauses after failed rounds.
 pub(super) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));

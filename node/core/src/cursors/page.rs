@@ -11,11 +11,11 @@ use wire::kafka::batch::Record;
 
 use super::queue::records::Visible;
 use super::{Cursors, ReadWatermark};
-use crate::base::message::ROUTING_KEY;
-use crate::base::message::unpacker::Unpacker;
 use crate::log::placed_in;
-use crate::peer::streams::{CallError, Packed};
+use crate::message::ROUTING_KEY;
+use crate::message::unpacker::Unpacker;
 use crate::router::LocalPartition;
+use crate::rpc::streams::{CallError, Packed};
 
 /// The records of one page, and the bytes of its batches unless the first is larger.
 pub(super) const PAGE_MAX: usize = 4_096;

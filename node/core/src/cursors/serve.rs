@@ -16,8 +16,8 @@ use super::queue::handle::{Command, Synced};
 use super::queue::standing;
 use super::{Cursors, PEEK_MAX, Work};
 use crate::peer::link::Failure;
-use crate::peer::queues::{Request, Response, Unpublished};
-use crate::peer::streams::{Call, Outcome};
+use crate::rpc::queues::{Request, Response, Unpublished};
+use crate::rpc::streams::{Call, Outcome};
 
 /// Bytes of batches per peek, unless one message is larger.
 const PEEK_BYTES: usize = 1 << 20;

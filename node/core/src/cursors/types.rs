@@ -2,9 +2,9 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-pub use crate::peer::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStats, QueueTraffic, SeekTo};
+pub use crate::rpc::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStats, QueueTraffic, SeekTo};
 
-use crate::peer::queues::Response;
+use crate::rpc::queues::Response;
 
 /// Messages per peek.
 pub const PEEK_MAX: usize = 1_000;

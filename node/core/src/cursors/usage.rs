@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::{Cursors, StreamError, StreamHandle, digest};
 use crate::access::Permit;
-use crate::peer::cursors::ActiveConsumer;
-use crate::peer::requests::ActiveConsumers;
+use crate::rpc::cursors::ActiveConsumer;
+use crate::rpc::requests::ActiveConsumers;
 
 /// The blocked reads of this node's clients, by number. A connection has at most one.
 #[derive(Default)]

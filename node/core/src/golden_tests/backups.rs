@@ -5,8 +5,8 @@ use raft::backup::{LogEnd, Progress};
 
 use super::transactions::pin;
 use super::{check, variants};
-use crate::peer::backups::{BackupAnswer, BackupStep, GROUPS_PER_QUESTION, Indexes, NodeCut, ReplicaCut};
-use crate::peer::questions::Question;
+use crate::rpc::backups::{BackupAnswer, BackupStep, GROUPS_PER_QUESTION, Indexes, NodeCut, ReplicaCut};
+use crate::rpc::questions::Question;
 
 const GROUP: GroupId = GroupId(1024);
 const INDEXES: Indexes = Indexes { first: 5, last: 300 };

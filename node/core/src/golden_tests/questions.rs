@@ -10,22 +10,22 @@ use raft::StateDigest;
 
 use super::queues::stats;
 use super::{check, pin, variants};
-use crate::peer::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
-use crate::peer::backups::{BackupAnswer, BackupStep, Frames};
-use crate::peer::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
-use crate::peer::clients::{ClientReport, ClientTraffic, ConnectionReport};
-use crate::peer::cursors::{
+use crate::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
+use crate::rpc::backups::{BackupAnswer, BackupStep, Frames};
+use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
+use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport};
+use crate::rpc::cursors::{
     ActiveConsumer, CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound,
     Selection, StringsState,
 };
-use crate::peer::digests::{NodeDigests, ReplicaDigests};
-use crate::peer::questions::{
+use crate::rpc::digests::{NodeDigests, ReplicaDigests};
+use crate::rpc::questions::{
     Answered, Channels, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup, PartitionLag,
     Question, Quorum, Rebalanced,
 };
-use crate::peer::security::{InsecureClient, Lack, NodeSecurity};
-use crate::peer::tools;
-use crate::peer::transactions::{TransactionAnswer, TransactionQuestion};
+use crate::rpc::security::{InsecureClient, Lack, NodeSecurity};
+use crate::rpc::tools;
+use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion};
 
 const GROUP: GroupId = GroupId(1024);
 

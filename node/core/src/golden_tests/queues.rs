@@ -9,11 +9,11 @@ use serde::de::DeserializeOwned;
 
 use super::streams::AT;
 use super::{Golden, check, variants};
-use crate::peer::queues::{
+use crate::rpc::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
     QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
-use crate::peer::streams::{Call, CallError, Outcome};
+use crate::rpc::streams::{Call, CallError, Outcome};
 
 const ATTACHMENT: Attachment = Attachment { session: u64::MAX / 3, number: 2 };
 const ITEM: Item = Item { consumer: 4, offset: 300, failures: 2, redelivered: true, part: 1 };

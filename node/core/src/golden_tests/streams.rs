@@ -10,13 +10,13 @@ use model::stream::{DeletePolicy, DeleteResult, TrimPlan, TrimStep};
 use storage::codec;
 
 use super::{Golden, check, pin, variants};
-use crate::peer::streams::{
+use crate::rpc::streams::{
     ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery,
     KeyedRecord, Leased, Lifetime, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange,
     ReadWatermark, ReaderCall, ReaderNote, ReadersMark, ReadersNews, StreamCounters, SubjectCount, SubjectCounts,
     TakeRequest, Ticket, TrimRequest, TrimStrategy,
 };
-use crate::peer::streams::{IdleClaim, IdleMessage};
+use crate::rpc::streams::{IdleClaim, IdleMessage};
 
 const NOW: i64 = 1_700_000_000_000;
 const TOKEN: u64 = u64::MAX / 3;

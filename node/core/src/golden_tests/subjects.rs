@@ -2,7 +2,7 @@
 use model::named::Report;
 
 use super::{check, pin, variants};
-use crate::peer::subjects::{
+use crate::rpc::subjects::{
     Batch, Channel, ChannelKind, Interest, MemberLogin, PushConsumer, Role, SHARDED, Supplement, Taken,
 };
 

@@ -5,9 +5,9 @@ use model::named::Report;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 
 use super::{check, pin, variants};
-use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{PeekState, Peeked, SeekTo};
-use crate::peer::tools::*;
+use crate::rpc::channels::ConsumerKey;
+use crate::rpc::queues::{PeekState, Peeked, SeekTo};
+use crate::rpc::tools::*;
 
 const LOG: GroupId = GroupId(1024);
 const TOPIC: TopicId = TopicId([7; 16]);

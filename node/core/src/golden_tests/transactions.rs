@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Golden, check, variants};
-use crate::peer::questions::Question;
-use crate::peer::transactions::{
+use crate::rpc::questions::Question;
+use crate::rpc::transactions::{
     AddressedMarker, ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionAnswer,
     TransactionFilter, TransactionKey, TransactionPartition, TransactionQuestion, TransactionReport, Verification,
 };

@@ -18,8 +18,8 @@ use super::trend::Trend;
 use super::{ConsumerGroup, CoordinatorError, GroupMember, Groups, NotReported, PartitionLag};
 use crate::base::Gathered;
 use crate::log::bounds;
-use crate::peer::questions::OffsetLookup;
-use crate::peer::requests::{self, Places};
+use crate::rpc::questions::OffsetLookup;
+use crate::rpc::requests::{self, Places};
 
 /// Offsets in one question, far below what a frame may hold.
 const PLACES_MAX: usize = 2_000;

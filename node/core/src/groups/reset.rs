@@ -19,7 +19,7 @@ use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
 use crate::log::{NoPartition, chosen_partitions};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{DeleteGroup, ResetGroup};
+use crate::rpc::requests::{DeleteGroup, ResetGroup};
 
 /// Offsets in one commit: with the longest topic names they still fit a question.
 const OFFSETS_MAX: usize = 100;

@@ -8,8 +8,8 @@ use model::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::Groups;
-use crate::peer::cursors::Selection;
-use crate::peer::requests::NamedCursors;
+use crate::rpc::cursors::Selection;
+use crate::rpc::requests::NamedCursors;
 
 /// Logs in one question, far below what a frame may hold.
 const LOGS_MAX: usize = 2_000;

@@ -14,8 +14,8 @@ use model::named::Named;
 use super::{CoordinatorError, GroupHeartbeat, Groups, heartbeat_rights};
 use crate::access::{Describe, GroupName, Guarded, Permit, Read};
 use crate::base::AskError;
-use crate::peer::requests;
 use crate::router::shard::GroupRequest;
+use crate::rpc::requests;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareGroupError {

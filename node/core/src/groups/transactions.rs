@@ -26,8 +26,8 @@ use model::transaction::{Outcome, ProducerEpoch};
 use super::{CoordinatorError, Groups, read_confirmed};
 use crate::access::{Describe, GroupName, IdempotentWrite, Permit, Read, TransactionalId, Write};
 use crate::base::{self, PartitionRef};
-use crate::peer::transactions::{TransactionAnswer, TransactionQuestion, Verification};
 use crate::router::shard::{GroupRequest, TransactionRequest};
+use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion, Verification};
 
 pub use abort::NotAborted;
 pub(super) use old_rows::OldRows;

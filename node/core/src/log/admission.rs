@@ -11,7 +11,7 @@ use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
 use wire::kafka::frame::MAX_FRAME_BYTES;
 
 use super::rules::Rules;
-use crate::base::message::{BATCH_BYTES_MAX, PROPERTIES, without_foreign_user_ids};
+use crate::message::{BATCH_BYTES_MAX, PROPERTIES, without_foreign_user_ids};
 
 /// Kafka's "no timestamp".
 const NO_TIMESTAMP: i64 = -1;

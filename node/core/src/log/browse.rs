@@ -16,7 +16,7 @@ use super::tail::{FOLLOWED_MAX, LOGS_AT_ONCE, READ_TIME};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{LabelledRecord, LogState, RecordFilter, Scan};
+use crate::rpc::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 
 /// Which side of a place is read.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use wire::kafka::batch::{Batch, BatchError, Record};
 use super::Log;
 use super::read::bounds;
 use super::types::Step;
-use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
+use crate::message::BATCH_BYTES_MAX;
 use crate::router::LocalPartition;
 
 impl Log {

@@ -17,8 +17,8 @@ use super::read::bounds;
 use super::types::Step;
 use super::{Isolation, Log, OffsetAt, OffsetSpec};
 use crate::access::{Delete, Permit};
-use crate::base::message::BATCH_BYTES_MAX;
 use crate::base::{Error, PartitionRef};
+use crate::message::BATCH_BYTES_MAX;
 use crate::router::{LocalPartition, Refused};
 
 /// How long a question may wait for the quorum.

@@ -15,7 +15,7 @@ use super::rules::Rules;
 use super::{AppendRequest, Log};
 use crate::access::{Caller, Permit, Write};
 use crate::base::{AskError, Error, PartitionRef};
-use crate::peer::requests::{Append, Request};
+use crate::rpc::requests::{Append, Request};
 
 /// A single record travels to its leader in a question between nodes, which has at most 64 KiB.
 const RECORD_BYTES_MAX: usize = 60 << 10;

@@ -14,11 +14,11 @@ use super::read::{bounds, placed};
 use super::{Isolation, Log, Step, StoredBatch};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
-use crate::base::message::view;
 use crate::config::units::{SeekTo, Whence};
+use crate::message::view;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests;
-use crate::peer::tools::{LabelledRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
+use crate::rpc::requests;
+use crate::rpc::tools::{LabelledRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
 
 /// The records of one response.
 pub(super) const RECORDS_MAX: usize = 50;

@@ -12,9 +12,9 @@ use super::{Isolation, Log};
 use crate::base::{AskError, Error};
 use crate::config::units::{SeekTo, Whence};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::Logs;
-use crate::peer::tools::{LogState, ReplicaState};
 use crate::router::LocalPartition;
+use crate::rpc::requests::Logs;
+use crate::rpc::tools::{LogState, ReplicaState};
 
 /// Logs in one request, far below what a question may hold.
 const LOGS_MAX: usize = 2_000;

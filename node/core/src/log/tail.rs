@@ -15,7 +15,7 @@ use super::Log;
 use super::search::{RECORDS_MAX, SCAN_BYTES, SearchError, chosen_partitions, read_token};
 use crate::access::{Permit, Read};
 use crate::config::units::{SeekTo, Whence};
-use crate::peer::tools::{LabelledRecord, LogState, RecordFilter, Scan};
+use crate::rpc::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 
 /// The partitions whose newest records are read together.
 pub const FOLLOWED_MAX: usize = 64;

@@ -11,9 +11,9 @@ use super::chosen_partitions;
 use super::read::{bounds, placed};
 use super::{Log, SearchError, Step, StoredBatch};
 use crate::access::{Permit, Read};
-use crate::base::message::record;
+use crate::message::record;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests;
+use crate::rpc::requests;
 
 /// The bytes of one part, at most.
 const PART_BYTES: usize = 1 << 20;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::finding::Finding;
 use crate::archive::ArchiveStatus;
 use crate::config::units::{rounded_bytes, rounded_duration, show_duration};
-use crate::peer::archive::CopyProgress;
+use crate::rpc::archive::CopyProgress;
 
 const NO_ARCHIVER: &str = "no running node has an archive location";
 

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use super::lag::{Lag, lags_by_member};
 use crate::cursors::{NamedCursorReport, QueueStats};
 use crate::groups::{ConsumerGroup, PartitionLag};
-use crate::peer::tools::ChartTarget;
+use crate::rpc::tools::ChartTarget;
 
 /// How a consumer reads its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]

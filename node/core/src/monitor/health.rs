@@ -14,7 +14,7 @@ use super::finding::{Finding, MEASURED, Severity};
 use crate::cluster::NodeReport;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::peer::requests::{Security, Sizes};
+use crate::rpc::requests::{Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);

@@ -9,8 +9,8 @@ use model::controller::Image;
 use model::controller::internal::CONSUMER_OFFSETS;
 
 use super::Monitor;
-use crate::peer::requests;
-use crate::peer::tools::{ChartTarget, Point, Series, Span};
+use crate::rpc::requests;
+use crate::rpc::tools::{ChartTarget, Point, Series, Span};
 
 /// The time between two samples. A slot is a time in these steps since 1970.
 pub const STEP_MS: i64 = 10_000;

@@ -15,7 +15,7 @@ use super::consumer::{ConsumerKind, ConsumerStatus, Totals};
 use super::history::STEP_MS;
 use crate::base::Membership;
 use crate::cursors::ReportDepth;
-use crate::peer::tools::{ChartTarget, Point};
+use crate::rpc::tools::{ChartTarget, Point};
 
 /// For every so many counters the sampler rests one step longer, which bounds its share of a core.
 const COUNTERS_PER_STEP: usize = 5_000;

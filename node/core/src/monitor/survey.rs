@@ -12,7 +12,7 @@ use super::finding::{Backlog, Finding};
 use super::lag::{Lag, SLOW_MS};
 use crate::access::Caller;
 use crate::cluster::NodeReport;
-use crate::peer::tools::ChartTarget;
+use crate::rpc::tools::ChartTarget;
 
 pub struct Survey {
     pub nodes: Vec<NodeReport>,

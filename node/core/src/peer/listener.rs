@@ -21,11 +21,11 @@ use super::directory::Directory;
 use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Service, Slices, read_length, read_rest};
 use super::hello::{self, Hello, Lane};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
-use super::questions::{Answered, Question};
 use super::refusal::RemoteError;
-use super::subjects;
 use crate::log_limit::LogLimit;
 use crate::metrics::{ListenerLabel, Metrics};
+use crate::rpc::questions::{Answered, Question};
+use crate::rpc::subjects;
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use self::format14::{BootstrapRequest14, BootstrapResponse14, Heartbeat14};
 use super::directory::Member;
 use crate::router::Led;
+use crate::rpc::{decode, decode_version};
 use crate::seams::formats::BASELINE;
 
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
@@ -129,15 +130,6 @@ pub struct Joined {
     pub replica: ReplicaId,
     /// All members.
     pub members: Vec<Member>,
-}
-
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], max: usize) -> io::Result<T> {
-    decode_version(storage::codec::FIRST, bytes, max)
-}
-
-fn decode_version<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> io::Result<T> {
-    let invalid = |error: storage::Error| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    storage::codec::decode_version(version, bytes, max).map_err(invalid)
 }
 
 /// A message that has a form of its own, `Old`, in peer format 14.

@@ -8,8 +8,8 @@ use model::controller::topology::Queue;
 use super::{PEEK_MAX, PeekState, Queues};
 use crate::access::Permit;
 use crate::base::AskError;
-use crate::peer::requests::DeadLetterRoutes;
-use crate::peer::tools::DeadLetterRoute;
+use crate::rpc::requests::DeadLetterRoutes;
+use crate::rpc::tools::DeadLetterRoute;
 
 impl Queues {
     /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never

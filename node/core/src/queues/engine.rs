@@ -10,10 +10,10 @@ use model::{GroupId, NodeId};
 use super::Queues;
 use super::headers::MessageHeaders;
 use crate::access::Permit;
-use crate::base::message::{Content, Death, key_text};
 use crate::cursors::Topology;
-use crate::peer::queues::Request;
+use crate::message::{Content, Death, key_text};
 use crate::peer::refusal::RemoteError;
+use crate::rpc::queues::Request;
 
 impl Topology for Queues {
     fn arguments(&self, queue: &Queue) -> Arguments {

@@ -16,11 +16,11 @@ use utoipa::ToSchema;
 
 use super::{PEEK_MAX, Queues};
 use crate::access::{Caller, Forbidden, Guarded, Permit, Read};
-use crate::base::message::view::brief_text;
-use crate::base::message::{KEY_OPERATION, MARKER_REASON, REDIS_VALUE, RESERVED, envelope};
 use crate::config::units::show_duration;
 use crate::cursors::{CursorError, RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle};
-use crate::peer::tools::RecordField;
+use crate::message::view::brief_text;
+use crate::message::{KEY_OPERATION, MARKER_REASON, REDIS_VALUE, RESERVED, envelope};
+use crate::rpc::tools::RecordField;
 
 /// The fields that are shown of one entry.
 const FIELDS_MAX: usize = 16;

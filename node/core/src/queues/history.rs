@@ -23,7 +23,7 @@ use crate::base::AskError;
 use crate::cursors::{StreamError, StreamHandle};
 use crate::log_limit::LogLimit;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::{CommittedTopics, HistoryBytes, Trim};
+use crate::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
 
 /// Between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

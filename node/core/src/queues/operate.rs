@@ -11,7 +11,7 @@ use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
 use crate::cursors::require_cursor;
 use crate::log::LogState;
-use crate::peer::queues::{Request, Response, SeekTo};
+use crate::rpc::queues::{Request, Response, SeekTo};
 
 /// The result of a change to a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

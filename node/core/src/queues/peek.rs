@@ -12,11 +12,11 @@ use utoipa::ToSchema;
 
 use super::{ConsumeError, EntryReport, PEEK_MAX, Queues};
 use crate::access::{Permit, Read};
-use crate::base::message::fields::properties_view;
-use crate::base::message::unpacker::Unpacker;
-use crate::base::message::{Content, view};
 use crate::cursors::{RangeBound, ReadRange};
-use crate::peer::queues::{PeekState, Peeked, Request, Response};
+use crate::message::fields::properties_view;
+use crate::message::unpacker::Unpacker;
+use crate::message::{Content, view};
+use crate::rpc::queues::{PeekState, Peeked, Request, Response};
 
 /// A message in a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]

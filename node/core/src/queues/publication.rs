@@ -18,7 +18,7 @@ use super::Queues;
 use super::headers::MessageHeaders;
 use super::replies::{PSEUDO_QUEUE, ReplyAddress};
 use crate::access::{Caller, Forbidden, Principal, Write};
-use crate::base::message::{Content, keys_in};
+use crate::message::{Content, keys_in};
 
 pub use routing::{NotConfirmed, PublishOutcome, Routing};
 

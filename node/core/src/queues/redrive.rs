@@ -19,9 +19,9 @@ use super::{
     Subscription,
 };
 use crate::access::{Caller, Forbidden, Permit, Read, Write};
-use crate::base::message::unpacker::Unpacker;
-use crate::base::message::{Content, view};
 use crate::cursors::require_cursor;
+use crate::message::unpacker::Unpacker;
+use crate::message::{Content, view};
 
 /// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
 const HELD_MAX: u64 = 256;

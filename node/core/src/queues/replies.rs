@@ -18,7 +18,7 @@ use wire::amqp::ShortStr;
 
 use super::Queues;
 use crate::peer::link::Failure;
-use crate::peer::queues::{Request, Response};
+use crate::rpc::queues::{Request, Response};
 
 /// What a requester consumes from and names in `reply_to`.
 pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";

@@ -14,7 +14,7 @@ use crate::base::AskError;
 use crate::cluster::random_topic_id;
 use crate::cursors::{StreamError, StreamHandle, StringsState};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::Strings;
+use crate::rpc::requests::Strings;
 
 /// How long the log knows the deduplication key of a write: longer than a gateway resends.
 const WINDOW_MS: i64 = 120_000;

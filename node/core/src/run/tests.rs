@@ -17,12 +17,12 @@ use wire::kafka::batch::BatchBuilder;
 use super::*;
 use crate::access::{Caller, Permit};
 use crate::base::PartitionRef;
-use crate::base::message::marked;
 use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
 use crate::cursors::{PublishOptions, TrimRequest, TrimStrategy};
 use crate::log::AppendRequest;
-use crate::peer::queues::{Appended, Request, Response, Unpublished};
+use crate::message::marked;
 use crate::queues::{ConsumerSpec, QueueEvent};
+use crate::rpc::queues::{Appended, Request, Response, Unpublished};
 use crate::seams::formats::Formats;
 use crate::seams::{Clock, EngineFactory, SystemClock, TcpNet};
 

@@ -9,7 +9,7 @@ use wire::resp::Glob;
 
 use crate::access::Caller;
 use crate::base::SharedBytes;
-use crate::peer::subjects::{Channel, ChannelKind};
+use crate::rpc::subjects::{Channel, ChannelKind};
 
 #[derive(Clone, Copy, Debug)]
 pub struct ChannelMessage<'a> {

@@ -16,7 +16,7 @@ use wire::resp::Glob;
 use super::channel_table::{ChannelMessage, ChannelReceiver, LocalSubscriber, Subscribers};
 use super::{SESSION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX, Subjects, TEXT_WEIGHT, WORD_BYTES};
 use crate::access::{AccessError, Caller, Describe, Forbidden, Guarded, Read, Write};
-use crate::peer::subjects::{Channel, ChannelKind, Interest, Role};
+use crate::rpc::subjects::{Channel, ChannelKind, Interest, Role};
 
 /// The longest channel or pattern, since each message is matched with every pattern.
 const CHANNEL_BYTES_MAX: usize = 1_024;

@@ -24,7 +24,7 @@ use super::table::Table;
 use crate::cluster::ListenerKind;
 use crate::cursors::Offers;
 use crate::peer::link::Failure;
-use crate::peer::subjects::{Batch, Interest, MemberLogin, Role, SHARDED, Supplement, Taken};
+use crate::rpc::subjects::{Batch, Interest, MemberLogin, Role, SHARDED, Supplement, Taken};
 use crate::seams::formats::V18;
 
 /// The messages that wait for one node; further ones are dropped. From a quarter of it on, publishers pause.

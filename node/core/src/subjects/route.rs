@@ -13,7 +13,7 @@ use wire::nats::Message;
 use super::Subjects;
 use super::table::{Local, Members, Receiver};
 use crate::access::Guarded;
-use crate::peer::subjects::MemberLogin;
+use crate::rpc::subjects::MemberLogin;
 
 /// A message on its way.
 #[derive(Clone, Copy)]

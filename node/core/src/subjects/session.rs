@@ -21,9 +21,9 @@ use super::route::{Envelope, Route};
 use super::table::{Audience, Local};
 use super::{Receiver, RouteResult, SESSION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX, Subjects, TEXT_WEIGHT, WORD_BYTES};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, beyond_grant, on_topic_of};
-use crate::base::message::{Content, tabulate};
 use crate::cursors::{self, PublishOptions, StreamHandle};
-use crate::peer::subjects::{Interest, Role};
+use crate::message::{Content, tabulate};
+use crate::rpc::subjects::{Interest, Role};
 
 /// How the subjects begin at which the node itself listens.
 const SYSTEM: &str = "$JS.";

@@ -11,8 +11,8 @@ use wire::nats::{self, Message};
 use super::session::without_requester;
 use super::{BoundStream, PurgeRequest, SubjectSession};
 use crate::access::{Delete, Permit, Write};
-use crate::base::message::MESSAGE_TTL;
 use crate::cursors::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
+use crate::message::MESSAGE_TTL;
 
 /// How often a publish reads the log to check what it expects, while other publishes come between.
 const CHECKS_MAX: usize = 16;

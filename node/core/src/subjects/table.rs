@@ -8,7 +8,7 @@ use model::subject::{ONE, REST};
 use wire::nats::Message;
 
 use crate::access::Caller;
-use crate::peer::subjects::{Interest, MemberLogin, PushConsumer, Role};
+use crate::rpc::subjects::{Interest, MemberLogin, PushConsumer, Role};
 
 /// Where the messages of a subscription go. Called while the table is locked, so it must neither wait nor subscribe.
 pub trait Receiver: Send + Sync {

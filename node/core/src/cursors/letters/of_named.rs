@@ -13,9 +13,9 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use super::{BACKOFF, Outbox};
-use crate::base::message::{is_marked, marked, record};
 use crate::cursors::queue::records::Visible;
 use crate::cursors::{CURSOR, Cursors, Handle, PublishOptions};
+use crate::message::{is_marked, marked, record};
 
 /// How the names of a dead letter's own headers begin.
 const PREFIX: &str = "__dlq.errors.";

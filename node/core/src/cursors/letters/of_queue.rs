@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::{BACKOFF, Outbox};
 use crate::access::Permit;
-use crate::base::message::{Content, Death};
 use crate::cursors::{CURSOR, Cursors, Handle, Message, PublishError, PublishOptions, Topology};
+use crate::message::{Content, Death};
 
 pub(in crate::cursors) struct OfQueue<'a> {
     pub(in crate::cursors) cursors: &'a Cursors,

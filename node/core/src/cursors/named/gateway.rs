@@ -30,7 +30,6 @@ use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
 use crate::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
-use crate::base::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX};
 use crate::cursors::{
@@ -38,8 +37,9 @@ use crate::cursors::{
     StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
 };
 use crate::log::InvalidBatch;
-use crate::peer::queues::{Request, Response};
-use crate::peer::streams::{Call, CallError, Outcome};
+use crate::message::{PROPERTIES, marked, without_foreign_user_ids};
+use crate::rpc::queues::{Request, Response};
+use crate::rpc::streams::{Call, CallError, Outcome};
 
 /// How long one leader has for a call, before the gateway looks for the leader again.
 const ATTEMPT: Duration = Duration::from_secs(4);

@@ -55,7 +55,7 @@ use crate::cursors::{
     CursorStart, Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark, StreamCounters, TrimRequest, TrimStrategy,
 };
 use crate::peer::clock::SharedClock;
-use crate::peer::streams::{Call, CallError, CursorCall, Outcome};
+use crate::rpc::streams::{Call, CallError, CursorCall, Outcome};
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
 const WAIT: Duration = Duration::from_secs(2);

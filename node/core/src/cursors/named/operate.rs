@@ -16,8 +16,8 @@ use crate::access::{Action, AlterConfigs, Caller, Delete, Describe, Forbidden, P
 use crate::base::AskError;
 use crate::config::units::Whence;
 use crate::cursors::{CursorStart, Cursors, NamedCursor, RangeBound, ReadRange, SeekTo, StreamError, StreamHandle};
-use crate::peer::cursors::CursorMessage;
-use crate::peer::requests::CursorMessages;
+use crate::rpc::cursors::CursorMessage;
+use crate::rpc::requests::CursorMessages;
 
 /// How people name a cursor.
 #[derive(Clone, Copy, Debug)]

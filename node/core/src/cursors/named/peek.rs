@@ -7,12 +7,12 @@ use model::partition::PartitionMachine;
 use model::stream::{Cursor, Id};
 
 use super::leader::extent_of;
-use crate::base::message::view;
 use crate::cursors::page::PAGE_BYTES;
 use crate::cursors::{Cursors, PEEK_MAX};
-use crate::peer::cursors::{CursorMessage, CursorMessageState};
+use crate::message::view;
 use crate::peer::refusal::RemoteError;
-use crate::peer::streams::CallError;
+use crate::rpc::cursors::{CursorMessage, CursorMessageState};
+use crate::rpc::streams::CallError;
 
 impl Cursors {
     /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.

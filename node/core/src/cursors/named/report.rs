@@ -18,10 +18,10 @@ use super::leader::extent_of;
 use crate::access::Caller;
 use crate::base::{AskError, Gathered};
 use crate::cursors::{Cursors, NamedCursor, StreamHandle};
-use crate::peer::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::NamedCursors;
 use crate::router::LocalPartition;
+use crate::rpc::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
+use crate::rpc::requests::NamedCursors;
 
 /// How long one report reads times from logs. The next report goes on, since times are remembered.
 const READING: Duration = Duration::from_secs(1);

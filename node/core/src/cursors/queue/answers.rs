@@ -3,7 +3,7 @@
 use model::{GroupId, NodeId};
 
 use crate::cursors::Cursors;
-use crate::peer::queues::{ConsumerRefused, Request, Response, Unpublished};
+use crate::rpc::queues::{ConsumerRefused, Request, Response, Unpublished};
 
 /// The outcome of a message whose leader was deposed before its commit. The gateway resends the message, as after
 /// `NotHere`, but a first copy may exist. Apart from this, only a dead letter is ever early.

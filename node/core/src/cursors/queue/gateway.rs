@@ -20,7 +20,7 @@ pub(in crate::cursors) use self::link::{BACKOFF, Link};
 use crate::access::{Permit, Read, Write};
 use crate::cursors::Cursors;
 use crate::cursors::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
-use crate::peer::queues::{QueueCounts, Request, Response};
+use crate::rpc::queues::{QueueCounts, Request, Response};
 
 /// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
 pub(in crate::cursors) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);

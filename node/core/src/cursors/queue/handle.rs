@@ -10,8 +10,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::leader::recent::Recent;
 use super::leader::shown::{Length, Meter, Shown};
 use super::standing::{Places, Standings};
-use crate::peer::queues::{Attachment, ConsumerState, Response, Settled};
-use crate::peer::tools::QueueCursorView;
+use crate::rpc::queues::{Attachment, ConsumerState, Response, Settled};
+use crate::rpc::tools::QueueCursorView;
 
 /// Commands that wait for the next turn.
 pub(in crate::cursors) const COMMANDS_MAX: usize = 4_096;
@@ -28,7 +28,7 @@ pub(in crate::cursors) struct QueueHandle {
 
 pub(in crate::cursors) type ReplySender = oneshot::Sender<Response>;
 
-/// A gateway's report of its consumers: [`crate::peer::queues::Request::SyncConsumers`] with its part.
+/// A gateway's report of its consumers: [`crate::rpc::queues::Request::SyncConsumers`] with its part.
 pub(in crate::cursors) struct Synced {
     pub from: NodeId,
     pub attachment: Attachment,

@@ -11,9 +11,9 @@ use super::now::Now;
 use crate::cursors::Cursors;
 use crate::cursors::handle::Handle;
 use crate::cursors::types::{Deaths, QueueCounts, QueueStats, QueueTraffic};
-use crate::peer::channels::ConsumerKey;
-use crate::peer::questions::Channels;
-use crate::peer::requests;
+use crate::rpc::channels::ConsumerKey;
+use crate::rpc::questions::Channels;
+use crate::rpc::requests;
 
 impl Cursors {
     /// All queues of the cluster whose leader answers. A stream has its consumers of every kind, and an ordinary queue

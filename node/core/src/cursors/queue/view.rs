@@ -8,14 +8,14 @@ use model::controller::topology::Queue;
 
 use crate::access::{Permit, Read};
 use crate::base::AskError;
-use crate::base::message::unpacker::Unpacker;
-use crate::base::message::view;
 use crate::cursors::{Cursors, PEEK_MAX};
-use crate::peer::channels::ConsumerKey;
-use crate::peer::clients::ConnectionReport;
+use crate::message::unpacker::Unpacker;
+use crate::message::view;
 use crate::peer::refusal::RemoteError;
-use crate::peer::requests::Cursor;
-use crate::peer::tools::QueueCursorView;
+use crate::rpc::channels::ConsumerKey;
+use crate::rpc::clients::ConnectionReport;
+use crate::rpc::requests::Cursor;
+use crate::rpc::tools::QueueCursorView;
 
 /// The bytes of batches that one view reads, unless its first batch is larger.
 const READ_BYTES: usize = 4 << 20;

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::Coordinator;
 use super::volatile::Alarm;
 use crate::base::Context;
-use crate::peer::requests::WriteMarkers;
-use crate::peer::transactions::{AddressedMarker, ITEMS_PER_QUESTION};
+use crate::rpc::requests::WriteMarkers;
+use crate::rpc::transactions::{AddressedMarker, ITEMS_PER_QUESTION};
 
 /// The delay before markers are sent again, and how often a slow receiver is checked for life.
 const RESEND_DELAY: Duration = Duration::from_millis(50);

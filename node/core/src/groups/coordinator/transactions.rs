@@ -21,8 +21,8 @@ use super::volatile::Alarm;
 use super::{After, Coordinator};
 use crate::base::epoch_of;
 use crate::peer::clock::TOLERANCE_MS;
-use crate::peer::transactions::AddressedMarker;
 use crate::router::shard::{CoordinatorError, ReplySender, TransactionRequest};
+use crate::rpc::transactions::AddressedMarker;
 
 /// How long a request waits for the markers of the id's last transaction.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(1);

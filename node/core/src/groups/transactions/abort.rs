@@ -8,8 +8,8 @@ use super::spot;
 use crate::access::{Alter, Caller, Forbidden};
 use crate::base::{AskError, PartitionRef};
 use crate::groups::{Groups, confirm};
-use crate::peer::requests::AbortTransaction;
-use crate::peer::transactions::{TransactionFilter, TransactionKey, TransactionReport};
+use crate::rpc::requests::AbortTransaction;
+use crate::rpc::transactions::{TransactionFilter, TransactionKey, TransactionReport};
 
 /// Why an operator's abort is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

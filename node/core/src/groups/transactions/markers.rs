@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::PartitionRef;
 use crate::groups::Groups;
-use crate::peer::transactions::AddressedMarker;
 use crate::router::shard::GroupRequest;
+use crate::rpc::transactions::AddressedMarker;
 
 /// Shorter than the question's limit, so that the sender learns of the other markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);

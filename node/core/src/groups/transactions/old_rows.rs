@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::groups::Groups;
-use crate::peer::transactions::{AddressedMarker, TransactionKey};
+use crate::rpc::transactions::{AddressedMarker, TransactionKey};
 
 /// A row that two checks in a row find open is asked about, so within a minute.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

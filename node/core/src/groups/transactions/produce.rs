@@ -20,9 +20,9 @@ use crate::access::{Permit, TransactionalId, Write};
 use crate::base::{Error, PartitionRef};
 use crate::groups::{CoordinatorError, Groups};
 use crate::log::{AppendRequest, AppendResult};
-use crate::peer::transactions::{ITEMS_PER_QUESTION, Verification};
 use crate::router::AppendBudget;
 use crate::router::budget::Admission;
+use crate::rpc::transactions::{ITEMS_PER_QUESTION, Verification};
 
 /// Waiting batches have a budget of their own, this part of the node's, so that a lost coordinator stops no other
 /// producer.

@@ -17,12 +17,12 @@ use super::check_length;
 use crate::access::{Caller, Describe, Permit, TransactionalId};
 use crate::base::{AskError, Gathered};
 use crate::groups::{CoordinatorError, Groups, read_confirmed};
-use crate::peer::requests::{ListTransactions, OpenTransactions};
-use crate::peer::transactions::{
+use crate::router::LocalPartition;
+use crate::rpc::requests::{ListTransactions, OpenTransactions};
+use crate::rpc::transactions::{
     ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionFilter, TransactionKey,
     TransactionPartition, TransactionReport,
 };
-use crate::router::LocalPartition;
 
 /// A shard's list for another node ends after so many bytes, well within a frame.
 const LIST_BYTES_MAX: usize = 16 << 20;

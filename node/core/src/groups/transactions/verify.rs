@@ -7,8 +7,8 @@ use model::transaction::{Begin, digest};
 
 use super::TransactionError;
 use crate::groups::{CoordinatorError, Groups, read_confirmed};
-use crate::peer::requests::Verify;
-use crate::peer::transactions::Verification;
+use crate::rpc::requests::Verify;
+use crate::rpc::transactions::Verification;
 
 impl Groups {
     /// Asks the id's coordinator, wherever that is.

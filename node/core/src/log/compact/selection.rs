@@ -9,7 +9,7 @@ use wire::kafka::Batch;
 use wire::kafka::batch::{BatchError, Record};
 
 use super::keys::Keys;
-use crate::base::message::BATCH_BYTES_MAX;
+use crate::message::BATCH_BYTES_MAX;
 
 /// Which records stay.
 #[derive(Clone, Copy, Debug)]

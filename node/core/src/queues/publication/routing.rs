@@ -13,8 +13,8 @@ use model::planted::{self, Bug};
 
 use super::{InvalidMessage, Publication, delay};
 use crate::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
-use crate::base::message::{Content, key_text};
 use crate::base::trace::{Traced, TracedOperation};
+use crate::message::{Content, key_text};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
 

@@ -11,9 +11,9 @@ use super::policies::definition;
 use super::values::{Values, read, shown};
 use super::{QueueKind, TopologyFailure, default_vhost};
 use crate::access::Caller;
-use crate::peer::tools::HotKey;
 use crate::queues::entries::stream_config;
 use crate::queues::{QueueStats, Queues, Rules};
+use crate::rpc::tools::HotKey;
 
 /// A virtual host.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]

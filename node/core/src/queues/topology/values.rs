@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use utoipa::ToSchema;
 use wire::amqp::{Array, Table, Value};
 
-use crate::base::message::fields::{from_json, to_json};
+use crate::message::fields::{from_json, to_json};
 use crate::queues::headers::argument;
 
 /// Arguments by name.

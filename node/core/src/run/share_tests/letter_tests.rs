@@ -4,8 +4,8 @@ use model::controller::topology::{Arguments, DEFAULT_VHOST, Overflow, QueueSpec}
 use wire::kafka::batch::Record;
 
 use super::*;
-use crate::base::message::record;
 use crate::log::{Isolation, ReadRequest, placed};
+use crate::message::record;
 
 const TARGET: &str = "dlq.orders";
 

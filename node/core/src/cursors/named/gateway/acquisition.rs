@@ -11,7 +11,7 @@ use model::stream::{Acknowledgement, CursorRef, Rules};
 use super::StreamError;
 use crate::access::{Permit, Read};
 use crate::cursors::{Acquired, CursorStart, Cursors, Handle, Handover, LinePlace, NamedCursor, Work};
-use crate::peer::streams::{CallError, CursorCall};
+use crate::rpc::streams::{CallError, CursorCall};
 
 /// What a consumer asks for.
 #[derive(Clone, Copy)]

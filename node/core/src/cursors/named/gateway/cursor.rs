@@ -16,7 +16,7 @@ use crate::cursors::{
     ClaimRequest, ClaimTarget, CursorStart, Cursors, Handover, IdleClaim, LinePlace, NamedCursor, Page, PendingQuery,
     StreamHandle, TakeRequest,
 };
-use crate::peer::streams::{Call, CursorCall, Outcome};
+use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 impl NamedCursor {
     pub(super) fn call(&self, call: CursorCall) -> Call {

@@ -12,7 +12,7 @@ use super::{StreamError, unexpected};
 use crate::access::{Delete, Describe, Permit};
 use crate::cursors::queue::gateway::METADATA_LAG_MAX;
 use crate::cursors::{Cursors, Lifetime, StreamHandle};
-use crate::peer::streams::{Call, Outcome};
+use crate::rpc::streams::{Call, Outcome};
 
 /// How long a report for operators waits for the leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);

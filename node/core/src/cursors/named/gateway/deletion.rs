@@ -9,7 +9,7 @@ use super::{LOOKUPS_MAX, StreamError, unexpected};
 use crate::access::{Delete, Permit, Read};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, NamedCursor, StreamHandle, TrimRequest};
-use crate::peer::streams::{Call, CursorCall, Outcome};
+use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 impl Cursors {
     /// Refuses what [`Self::trim_with`] would refuse by this node's image.

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::StreamError;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, Handle, NamedCursor, PullError};
-use crate::peer::streams::{Call, CursorCall, Outcome};
+use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 /// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
 /// has no leader, and few of them hold messages. Answered takes are bounded by what their cursors may have pending.

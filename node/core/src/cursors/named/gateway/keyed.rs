@@ -5,8 +5,8 @@ use model::stream::{Expiring, Id, Position, Renewal};
 
 use super::{LOOKUPS_MAX, StreamError, digest, unexpected};
 use crate::cursors::{Cursors, Lifetime, StreamHandle};
-use crate::peer::queues::Request;
-use crate::peer::streams::{Call, KeyedRecord, Outcome};
+use crate::rpc::queues::Request;
+use crate::rpc::streams::{Call, KeyedRecord, Outcome};
 
 /// A key's record, as a confirmed leader has had it.
 pub struct FoundKey {

@@ -12,7 +12,7 @@ use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ByteLimit, CursorStart, Cursors, Handover, Leased, LinePlace, NamedCursor, Page, TakeRequest};
-use crate::peer::streams::{Call, CursorCall, Outcome, Pull};
+use crate::rpc::streams::{Call, CursorCall, Outcome, Pull};
 
 /// The least and the most time between two calls that only keep a cursor in use.
 const USE_INTERVAL_MS_MIN: i64 = 20;

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 use super::{ATTEMPT, StreamError};
 use crate::access::{Permit, Read};
 use crate::cursors::{Cursors, NamedCursor, ReadWatermark};
-use crate::peer::queues::Request;
-use crate::peer::streams::{Call, CursorCall, Outcome, Ticket};
+use crate::rpc::queues::Request;
+use crate::rpc::streams::{Call, CursorCall, Outcome, Ticket};
 
 /// After this time the next call names all waiting places, so that the leader keeps them.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);

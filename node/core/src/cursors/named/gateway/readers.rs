@@ -17,7 +17,7 @@ use super::{StreamError, unexpected};
 use crate::access::{Permit, Read};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ByteLimit, Cursors, Delivery, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
-use crate::peer::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
+use crate::rpc::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::peer::streams::{ReaderNote, ReadersNews};
+use crate::rpc::streams::{ReaderNote, ReadersNews};
 
 /// How long an unused reader's position is kept for a new leader. It is committed well before.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);

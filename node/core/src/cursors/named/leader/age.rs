@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Result;
 use crate::cursors::{Cursors, Handle, RangeBound};
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// How long one call removes records singly, since a client's request may wait for it.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(250);

@@ -14,12 +14,12 @@ use super::jobs::Waiting;
 use super::ordered::Windows;
 use super::takes::{Planned, Portion, Unread, joined};
 use super::{Result, extent_of, seen};
-use crate::base::message::unpacker::Unpacker;
 use crate::cursors::page::{PAGE_BYTES, PAGE_MAX};
 use crate::cursors::queue::records::Visible;
 use crate::cursors::{Cursors, Handle};
 use crate::log::{StoredBatch, placed};
-use crate::peer::streams::CallError;
+use crate::message::unpacker::Unpacker;
+use crate::rpc::streams::CallError;
 
 /// The messages that the takes of one turn may ask for. Further takes wait for the next turn.
 const ASKED_MAX: usize = 4 * PAGE_MAX;

@@ -15,7 +15,7 @@ use model::stream::{
 use super::{Result, WAIT, packed};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ByteLimit, ClaimRequest, ClaimTarget, Cursors, Handle, Page, PendingQuery, TakeRequest};
-use crate::peer::streams::{CallError, CursorCall, Outcome, Ticket};
+use crate::rpc::streams::{CallError, CursorCall, Outcome, Ticket};
 
 /// The pause of a take that is to be repeated because other consumers have yet to take their shares.
 const SHARES_DELAY: Duration = Duration::from_millis(2);

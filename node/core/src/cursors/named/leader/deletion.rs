@@ -7,7 +7,7 @@ use model::stream::{Command, CursorRef, DeletePolicy, DeleteScope, Deletion, Id,
 use super::Result;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle, RangeBound, TrimRequest, TrimStrategy};
-use crate::peer::streams::{CallError, Outcome};
+use crate::rpc::streams::{CallError, Outcome};
 
 /// The ids of one command, times the cursors of its log.
 const LOOKS_MAX: usize = 4 * PAGE_MAX;

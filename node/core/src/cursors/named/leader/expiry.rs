@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Result;
 use crate::cursors::{Cursors, Handle, Lifetime, Topology};
-use crate::peer::streams::{CallError, Outcome};
+use crate::rpc::streams::{CallError, Outcome};
 
 /// Two clocks may each be a minute from the majority's unnoticed. This rule ends the deadlines that a replica counts
 /// from its start, or from a snapshot.

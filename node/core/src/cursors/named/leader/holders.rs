@@ -16,7 +16,7 @@ use super::jobs::Taken;
 use super::leases::retired;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{AcquireRequest, Acquired, ByteLimit, Cursors, Handle, TakeRequest};
-use crate::peer::streams::{CallError, Ticket};
+use crate::rpc::streams::{CallError, Ticket};
 
 /// The ranges of one acknowledgement: more than a consumer holds.
 const ACKNOWLEDGED_MAX: usize = 4 * PAGE_MAX;

@@ -8,8 +8,8 @@ use model::level::Level;
 use tokio::time::{sleep, timeout};
 
 use crate::cursors::{Cursors, Handle};
-use crate::peer::queues::Request;
-use crate::peer::streams::{Call, ConsumerSeen};
+use crate::rpc::queues::Request;
+use crate::rpc::streams::{Call, ConsumerSeen};
 
 /// The least time between two notices of a log, and so the error of an idle time after an election.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);

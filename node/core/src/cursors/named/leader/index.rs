@@ -19,7 +19,7 @@ use model::stream::{StreamRefusal, StreamView};
 use self::query::{Hits, Query, Subjects, WANTED_MAX};
 use super::Result;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::{CallError, SubjectCount, SubjectCounts};
+use crate::rpc::streams::{CallError, SubjectCount, SubjectCounts};
 
 /// The looks of one call that does bounded work.
 const LOOKS_MAX: usize = 8;

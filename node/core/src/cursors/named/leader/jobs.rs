@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Result;
 use crate::cursors::{Acquired, ByteLimit, Page, TakeRequest};
-use crate::peer::streams::{CallError, Ticket};
+use crate::rpc::streams::{CallError, Ticket};
 
 const WAITING_MAX: usize = 4_096;
 /// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.

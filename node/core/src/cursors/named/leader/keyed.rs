@@ -6,7 +6,7 @@ use model::stream::Expiring;
 
 use super::Result;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::{CallError, KeyedRecord, Outcome};
+use crate::rpc::streams::{CallError, KeyedRecord, Outcome};
 
 impl Cursors {
     /// A record that is replaced meanwhile makes the gateway ask again.

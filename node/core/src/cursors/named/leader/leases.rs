@@ -15,7 +15,7 @@ use super::{Result, extent_of};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::queue::records::Visible;
 use crate::cursors::{Cursors, Delivery, Handle, Leased, PullError, StreamEntry, digest};
-use crate::peer::streams::{CallError, Outcome, Packed, Pull, Ticket};
+use crate::rpc::streams::{CallError, Outcome, Packed, Pull, Ticket};
 
 /// How long one call filters. The gateway's next attempt goes on.
 const FILTER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::peer::streams::Ticket;
+use crate::rpc::streams::Ticket;
 
 /// A place that has not used its turn for this long leaves the line.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);

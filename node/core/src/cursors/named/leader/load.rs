@@ -10,7 +10,7 @@ use wire::kafka::Batch;
 use super::Result;
 use crate::cursors::handle::commit;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::{CallError, LoadStep, Outcome};
+use crate::rpc::streams::{CallError, LoadStep, Outcome};
 
 const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
 

@@ -7,8 +7,8 @@ use model::stream::{self, Id, Place, Position};
 use super::Result;
 use crate::cursors::{CursorStart, Cursors, Handle, RangeBound};
 use crate::log::{Step, StoredBatch};
-use crate::peer::queues::SeekTo;
-use crate::peer::streams::CallError;
+use crate::rpc::queues::SeekTo;
+use crate::rpc::streams::CallError;
 
 impl Cursors {
     /// The offset of a mark, from the log start to the last stable offset.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::Result;
 use super::roster::{OFFER_PARTS, Roster};
 use crate::cursors::{Cursors, Handle};
-use crate::peer::subjects::Interest;
+use crate::rpc::subjects::Interest;
 
 /// The least time between two rounds, unless a cursor comes or goes; and the most that a round filters.
 const REST: Duration = Duration::from_millis(250);

@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::Result;
 use crate::access::{Caller, Permit};
-use crate::base::message::{KEY_OPERATION, MARKER_REASON, MESSAGE_TTL};
 use crate::cursors::page::{Fetched, PAGE_BYTES};
 use crate::cursors::{Cursors, Handle, NewEntry, StreamEntry, StreamError, StreamHandle};
-use crate::peer::streams::CallError;
+use crate::message::{KEY_OPERATION, MARKER_REASON, MESSAGE_TTL};
+use crate::rpc::streams::CallError;
 
 /// How long an expiry waits for one page of markers, before it goes on without: a lock must not outlive its TTL.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(3);

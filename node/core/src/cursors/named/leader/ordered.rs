@@ -13,7 +13,7 @@ use super::{Result, extent_of};
 use crate::cursors::keys::Share;
 use crate::cursors::queue::records::Visible;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// A window that no take has used for this long returns its share of the node's budget.
 pub(super) const UNUSED: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use super::index::Matches;
 use super::leases::needs_filtering;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// The matches of one stretch, which is counted anew once one of its messages is taken.
 const COUNTED_MAX: usize = 32 << 10;

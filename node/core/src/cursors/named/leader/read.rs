@@ -7,7 +7,7 @@ use super::index::Matches;
 use super::{Result, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
 use crate::cursors::{Cursors, Handle, Page, RangeBound, ReadRange, ReadWatermark};
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// The records of one search. Each may lie far from the others, and cost a read of its own.
 const FOUND_MAX: usize = 1_024;

@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 use super::Result;
 use super::roster::{LiveReader, Roster};
 use crate::cursors::Handle;
-use crate::peer::streams::{CallError, Outcome};
-use crate::peer::subjects::{Interest, PushConsumer, Role};
+use crate::rpc::streams::{CallError, Outcome};
+use crate::rpc::subjects::{Interest, PushConsumer, Role};
 
 /// What a reader repeats at most, if its gateway dies together with the leader.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);

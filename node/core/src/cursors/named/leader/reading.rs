@@ -18,7 +18,7 @@ use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
 use crate::cursors::{
     ByteLimit, Cursors, Delivery, Handle, Leased, Page, PullError, RangeBound, ReadRange, TakeRequest,
 };
-use crate::peer::streams::{CallError, CursorCall, Outcome, ReaderCall, ReaderNote, ReadersMark, ReadersNews};
+use crate::rpc::streams::{CallError, CursorCall, Outcome, ReaderCall, ReaderNote, ReadersMark, ReadersNews};
 
 /// How long a list of readers counts their messages. The counts of the others ignore their filters.
 const COUNTING_TIMEOUT: Duration = Duration::from_millis(500);

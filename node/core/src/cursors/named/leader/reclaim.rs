@@ -9,7 +9,7 @@ use model::stream::{Cursor, CursorRef, Id, Position, Terms};
 use super::Result;
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{ClaimRequest, ClaimTarget, Cursors, Handle, IdleClaim, IdleMessage, TakeRequest};
-use crate::peer::streams::{CallError, Outcome};
+use crate::rpc::streams::{CallError, Outcome};
 
 /// A consumer that waits looks again after this time at the latest, since a claim may backdate a delivery.
 const LOOK_DELAY_MAX_MS: i64 = 2_000;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use model::stream::{Delivered, Reader, ReaderRef};
 use tokio::time::Instant;
 
-use crate::peer::streams::ReaderNote;
-use crate::peer::subjects::Interest;
+use crate::rpc::streams::ReaderNote;
+use crate::rpc::subjects::Interest;
 
 /// How long a page on its way keeps other gateways from reading. Then they repeat it, since its gateway may be dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(3);

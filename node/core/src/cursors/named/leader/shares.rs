@@ -13,7 +13,7 @@ use super::ordered::{self, Windows};
 use super::{Result, WAIT, extent_of};
 use crate::cursors::page::PAGE_MAX;
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::{CallError, Outcome, Ticket};
+use crate::rpc::streams::{CallError, Outcome, Ticket};
 
 /// The most messages that a deal counts one by one.
 const COUNTED_MAX: usize = 16 * PAGE_MAX;

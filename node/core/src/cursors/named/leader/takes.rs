@@ -13,7 +13,7 @@ use super::{Result, extent_of, seen};
 use crate::cursors::page::{Fetched, PAGE_BYTES, PAGE_MAX};
 use crate::cursors::{Acquired, ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
 use crate::log::StoredBatch;
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 pub(super) struct Planned {
     pub(super) which: CursorRef,

@@ -18,7 +18,7 @@ use super::takes::Planned;
 use crate::cursors::handle::commit;
 use crate::cursors::{Cursors, Handle};
 use crate::peer::clock::TimeOfDay;
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// After a turn of this length, a lease may end before its message has left the gateway.
 const STALL_MIN: Duration = Duration::from_millis(200);

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::standing::{Place, Standing};
 use crate::cursors::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
-use crate::peer::queues::{ConsumerRefused, ConsumerState, Hold};
+use crate::rpc::queues::{ConsumerRefused, ConsumerState, Hold};
 
 /// A consumer with more unread bytes than this is paused.
 pub(super) const UNREAD_MAX: usize = 4 << 20;

@@ -30,7 +30,7 @@ use crate::cursors::queue::standing;
 use crate::cursors::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 use crate::log::linger::{Linger, Patience};
 use crate::peer::link::Failure;
-use crate::peer::queues::{Attachment, Item, Request, Response, Unpublished};
+use crate::rpc::queues::{Attachment, Item, Request, Response, Unpublished};
 
 /// The pauses between attempts to reach a leader. A new queue has a leader within milliseconds.
 pub(in crate::cursors) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));

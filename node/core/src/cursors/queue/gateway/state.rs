@@ -20,7 +20,7 @@ use crate::cursors::queue::standing::{Places, Standings};
 use crate::cursors::types::{
     AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
 };
-use crate::peer::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
+use crate::rpc::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
 
 /// Bytes that wait to be published on one link.
 const PUBLISH_BYTES_MAX: usize = 64 << 20;

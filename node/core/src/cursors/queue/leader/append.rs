@@ -18,11 +18,11 @@ use super::recent::Recent;
 use super::shown::Length;
 use super::{Command, Handle, recent};
 use crate::base::Error;
-use crate::base::message::body_sizes;
 use crate::cursors::Cursors;
 use crate::cursors::queue::answers::MAYBE_APPENDED;
-use crate::peer::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
+use crate::message::body_sizes;
 use crate::router::{Committed, Refused};
+use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
 
 /// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
 const DELAYED_TTL_MS_MIN: i64 = 100;

@@ -11,7 +11,7 @@ use super::pending::Change;
 use super::{Command, Leader, Now, ReplySender, Synced, push};
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::handle::COMMANDS_MAX;
-use crate::peer::queues::{Response, Settled};
+use crate::rpc::queues::{Response, Settled};
 
 impl Leader {
     /// Handles `first` and the commands queued behind it.

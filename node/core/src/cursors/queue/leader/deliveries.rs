@@ -19,8 +19,8 @@ use super::shown::Shown;
 use super::strays::Strays;
 use crate::base::Pace;
 use crate::cursors::queue::standing::Place;
-use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{Attachment, Settled};
+use crate::rpc::channels::ConsumerKey;
+use crate::rpc::queues::{Attachment, Settled};
 
 /// Messages that were given to consumers and did not leave for their gateways yet.
 const OUTBOX_MAX: usize = 1_024;

@@ -9,7 +9,7 @@ use super::pending::InFlight;
 use super::shown::Length;
 use super::sizes::Sizes;
 use super::{Leader, Now, ReplySender, TURN_MAX};
-use crate::peer::queues::{QueueCounts, Response};
+use crate::rpc::queues::{QueueCounts, Response};
 
 /// A question that waits until the messages before it have had their turn.
 pub(in crate::cursors) enum Question {

@@ -6,8 +6,8 @@ use model::cursor::ackset::{AckSet, State};
 
 use super::Now;
 use super::deliveries::Deliveries;
-use crate::peer::queues::{PeekState, Peeked};
-use crate::peer::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
+use crate::rpc::queues::{PeekState, Peeked};
+use crate::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 
 /// The most stretches of a strip from the floor on.
 const STRETCHES: i64 = 80;

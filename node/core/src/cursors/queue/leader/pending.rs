@@ -15,7 +15,7 @@ use storage::codec;
 use super::{CURSOR, ReplySender};
 use crate::cursors::handle;
 use crate::peer::clock::TimeOfDay;
-use crate::peer::queues::Response;
+use crate::rpc::queues::Response;
 
 /// Settlements in one entry; below the limit of a cursor command.
 const SETTLED_MAX: usize = model::limits::CURSOR_SETTLE_MAX / 2;

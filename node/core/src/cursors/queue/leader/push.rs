@@ -12,7 +12,7 @@ use super::Handle;
 use super::deliveries::{Outgoing, Push};
 use crate::cursors::Cursors;
 use crate::cursors::queue::answers::GatewayState;
-use crate::peer::queues::{Attachment, Item, Request, Response};
+use crate::rpc::queues::{Attachment, Item, Request, Response};
 
 /// Bytes of one push, unless one message has more.
 const PUSH_BYTES: usize = 1 << 20;

@@ -7,8 +7,8 @@ use model::cursor::ackset::AckSet;
 use tokio::time::Instant;
 
 use super::Now;
-use crate::peer::channels::ConsumerKey;
-use crate::peer::queues::{QueueCounts, QueueTraffic};
+use crate::rpc::channels::ConsumerKey;
+use crate::rpc::queues::{QueueCounts, QueueTraffic};
 
 /// Ready messages, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use model::planted::{self, Bug};
 use tokio::time::sleep;
 
 use super::{AGAIN, Handle, TURN_MAX};
-use crate::base::message::body_sizes;
 use crate::cursors::Cursors;
 use crate::cursors::queue::records::Visible;
+use crate::message::body_sizes;
 
 /// Bytes of one read, unless one batch has more.
 const READ_BYTES: usize = 4 << 20;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::NodeId;
 use model::cursor::ackset::OffsetSet;
 
-use crate::peer::queues::Hold;
+use crate::rpc::queues::Hold;
 
 #[derive(Default)]
 pub(super) struct Strays {

@@ -8,7 +8,7 @@ use super::deliveries::{Deliveries, Outgoing, Phase};
 use super::*;
 use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::standing::{Place, Standing, Standings};
-use crate::peer::queues::{Attachment, ConsumerState, Hold, Settled};
+use crate::rpc::queues::{Attachment, ConsumerState, Hold, Settled};
 
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::pending::InFlight;
 use super::{AGAIN, Leader, ReplySender};
 use crate::cursors::STRAY;
-use crate::peer::queues::Response;
+use crate::rpc::queues::Response;
 
 /// The delay after a deletion that the controller has not confirmed.
 const DELETION_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::query::{Hits, Query, Subjects, WANTED_MAX};
 use super::{Result, rows};
 use crate::cursors::{Cursors, Handle};
-use crate::peer::streams::CallError;
+use crate::rpc::streams::CallError;
 
 /// The least time between two rounds, and the delay after a failed one.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);

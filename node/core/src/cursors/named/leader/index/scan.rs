@@ -7,11 +7,11 @@ use model::record::BatchKind;
 
 use super::Result;
 use super::query::{Hits, Query};
-use crate::base::message::view;
 use crate::cursors::page::subject_of;
 use crate::cursors::{Cursors, Handle};
 use crate::log::{Step, StoredBatch};
-use crate::peer::streams::CallError;
+use crate::message::view;
+use crate::rpc::streams::CallError;
 
 const OFFSETS_MAX: usize = 4_096;
 /// The offsets that are read for each wanted one.

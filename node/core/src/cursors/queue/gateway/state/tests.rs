@@ -1,7 +1,7 @@
 //! What a link keeps and reports while consumers come and go, and leaders change.
 
 use super::*;
-use crate::peer::queues::Hold;
+use crate::rpc::queues::Hold;
 
 /// A state with a consumer that holds offset 7.
 fn holding() -> (State, u64) {

@@ -12,7 +12,7 @@ use crate::cursors::queue::answers::NotAdmitted;
 use crate::cursors::queue::leader::Synced;
 use crate::cursors::queue::standing::{Places, Standing};
 use crate::cursors::types::CREDIT_MAX;
-use crate::peer::queues::{Attachment, ConsumerState};
+use crate::rpc::queues::{Attachment, ConsumerState};
 
 impl Deliveries {
     /// Updates the consumers of one gateway, and returns those that are refused.

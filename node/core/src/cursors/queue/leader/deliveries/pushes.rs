@@ -3,7 +3,7 @@
 use model::NodeId;
 
 use super::{Deliveries, Outgoing, Push};
-use crate::peer::queues::Attachment;
+use crate::rpc::queues::Attachment;
 
 /// Messages of one push, at most.
 const PUSH_MAX: usize = 256;

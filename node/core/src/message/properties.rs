@@ -59,7 +59,7 @@ fn is_absent(value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::message::fields::properties_view;
+    use crate::message::fields::properties_view;
 
     #[test]
     fn properties_are_read_and_shown_alike() {

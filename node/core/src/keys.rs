@@ -12,9 +12,9 @@ use model::controller::topology::DEFAULT_VHOST;
 pub use self::deadlines::ExpireIf;
 pub use self::listing::KeyPage;
 pub use self::values::{NewString, SetOutcome, ValueTest};
-use super::{KeyError, Queues};
 use crate::access::{Action, Caller, Describe, Forbidden, Permit, Write};
 use crate::cursors::{FoundKey, StreamError, StreamHandle};
+use crate::queues::{KeyError, Queues};
 
 /// How often a change reads its key, while other clients' changes come between.
 const ATTEMPTS_MAX: usize = 256;

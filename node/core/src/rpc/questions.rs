@@ -381,7 +381,7 @@ impl Question {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, QUESTION_BYTES_MAX)
+        super::decode(bytes, QUESTION_BYTES_MAX)
     }
 }
 
@@ -393,6 +393,6 @@ impl Answered {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, ANSWER_BYTES_MAX)
+        super::decode(bytes, ANSWER_BYTES_MAX)
     }
 }

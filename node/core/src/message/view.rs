@@ -6,7 +6,7 @@ use wire::kafka::batch::{Batch, BatchError, Headers, Record, Records};
 
 use super::fields::properties_view;
 use super::{BATCH_BYTES_MAX, Content, envelope};
-use crate::peer::tools::{LastDeath, RecordField, RecordView};
+use crate::rpc::tools::{LastDeath, RecordField, RecordView};
 
 /// The bytes shown of a key or value in a list.
 const BRIEF_BYTES: usize = 160;

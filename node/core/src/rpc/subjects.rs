@@ -100,7 +100,7 @@ pub struct Taken {
 
 impl Batch {
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, HEAD_BYTES_MAX)
+        super::decode(bytes, HEAD_BYTES_MAX)
     }
 }
 
@@ -114,12 +114,12 @@ impl Supplement {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        super::messages::decode(bytes, HEAD_BYTES_MAX).map(|Report(supplement)| supplement)
+        super::decode(bytes, HEAD_BYTES_MAX).map(|Report(supplement)| supplement)
     }
 }
 
 impl Taken {
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, HEAD_BYTES_MAX)
+        super::decode(bytes, HEAD_BYTES_MAX)
     }
 }

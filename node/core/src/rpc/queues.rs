@@ -308,7 +308,7 @@ impl Request {
     }
 
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, HEAD_BYTES_MAX)
+        super::decode(bytes, HEAD_BYTES_MAX)
     }
 }
 
@@ -322,6 +322,6 @@ impl Response {
     }
 
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::messages::decode(bytes, HEAD_BYTES_MAX)
+        super::decode(bytes, HEAD_BYTES_MAX)
     }
 }

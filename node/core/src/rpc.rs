@@ -1,0 +1,28 @@
+//! The requests and responses that nodes exchange. The module `peer` transports them.
+pub mod archive;
+pub mod backups;
+pub mod channels;
+pub mod clients;
+pub mod cursors;
+pub mod digests;
+pub mod questions;
+pub mod queues;
+pub mod requests;
+pub mod security;
+pub mod streams;
+pub mod subjects;
+pub mod tools;
+pub mod transactions;
+
+use std::io;
+
+use serde::de::DeserializeOwned;
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], max: usize) -> io::Result<T> {
+    decode_version(storage::codec::FIRST, bytes, max)
+}
+
+pub(crate) fn decode_version<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> io::Result<T> {
+    let invalid = |error: storage::Error| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
+    storage::codec::decode_version(version, bytes, max).map_err(invalid)
+}
