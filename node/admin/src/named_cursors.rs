@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::access::{AlterConfigs, Caller, Delete, Describe, Read};
-use node_core::cursors::{
+use node_core::delivery::{
     CursorAddress, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
 };
 use node_core::rooms::Rooms;

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::cursors::require_cursor;
+use node_core::delivery::require_cursor;
 use node_core::queues::{PEEK_MAX, QueueConsumer, Stretch};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use model::TopicId;
 use model::limits::ENTRY_BYTES_MAX;
 use node_core::access::Caller;
-use node_core::cursors::StreamError;
+use node_core::delivery::StreamError;
 use node_core::queues::{NotRestored, RestoreRequest};
 use node_core::rooms::Rooms;
 use serde::Deserialize;

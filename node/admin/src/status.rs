@@ -5,7 +5,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::invariants::{self, InvariantId};
-use node_core::cursors::{CursorFigures, NamedCursorReport, ReportDepth};
+use node_core::delivery::{CursorFigures, NamedCursorReport, ReportDepth};
 use node_core::groups::ConsumerGroup;
 use node_core::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
 use node_core::queues::QueueStats;

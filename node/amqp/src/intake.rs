@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use node_core::access::Rate;
-use node_core::cursors::AnswerDelay;
+use node_core::delivery::AnswerDelay;
 use tokio::io::AsyncRead;
 use tokio::time::{Instant, sleep, timeout_at};
 use wire::amqp::method::{Method, basic};

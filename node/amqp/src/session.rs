@@ -8,7 +8,7 @@ use model::TopicId;
 use model::controller::security::Resource;
 use model::controller::topology::{Owner, Queue};
 use node_core::access::{Action, Caller, Forbidden, Guarded, Permit, Throttle};
-use node_core::cursors::Acknowledgers;
+use node_core::delivery::Acknowledgers;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 

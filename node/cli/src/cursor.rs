@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::config::units::{SeekTo, Whence};
-use node_core::cursors::{
+use node_core::delivery::{
     CursorConsumer, CursorFigures, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport,
 };
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE};
-use node_core::cursors::NamedCursorReport;
+use node_core::delivery::NamedCursorReport;
 use node_core::monitor::HeldPartition;
 use node_core::queues::{
     ArgumentsOf, BindingReport, DestinationKind, EntryForm, QueueCounts, QueueKind, QueueReport, QueueStats,

@@ -9,7 +9,7 @@ use model::controller::{self, Code, TopologyError};
 use node_core::access::{AccessError, Forbidden};
 use node_core::base::{self, AskError};
 use node_core::cluster::{NotBegun, NotSet};
-use node_core::cursors::CursorError;
+use node_core::delivery::CursorError;
 use node_core::groups::{NotAborted, NotChanged, NotRebalanced, NotReported};
 use node_core::log::{ProduceError, SearchError};
 use node_core::queues::publication::{InvalidMessage, NotConfirmed};

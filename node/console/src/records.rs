@@ -4,7 +4,7 @@
 use maud::{Markup, html};
 use model::controller::Topic;
 use node_core::access::{Permit, Read};
-use node_core::cursors::StreamHandle;
+use node_core::delivery::StreamHandle;
 use node_core::log::{LabelledRecord, LastDeath, Uncommitted};
 use node_core::queues::{EntryForm, EntryReport};
 

@@ -14,7 +14,7 @@ use model::controller::topology::{DEFAULT_VHOST, Queue};
 use node_core::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
 use node_core::cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
 use node_core::config::units::Whence;
-use node_core::cursors::{CursorAddress, NamedCursor};
+use node_core::delivery::{CursorAddress, NamedCursor};
 use node_core::groups::ConsumerGroup;
 use node_core::log::Tail;
 use node_core::rooms::Rooms;

@@ -7,7 +7,7 @@ use model::balance::Move;
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::{NodeId, PartitionIndex};
-use node_core::cursors::NamedCursorReport;
+use node_core::delivery::NamedCursorReport;
 use node_core::monitor::Lag;
 
 use super::request::Request;

@@ -13,7 +13,7 @@ pub use self::deadlines::ExpireIf;
 pub use self::listing::KeyPage;
 pub use self::values::{NewString, SetOutcome, ValueTest};
 use crate::access::{Action, Caller, Describe, Forbidden, Permit, Write};
-use crate::cursors::{FoundKey, StreamError, StreamHandle};
+use crate::delivery::{FoundKey, StreamError, StreamHandle};
 use crate::queues::{KeyError, Queues};
 
 /// How often a change reads its key, while other clients' changes come between.

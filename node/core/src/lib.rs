@@ -10,7 +10,7 @@ pub mod backup;
 pub mod base;
 pub mod cluster;
 pub mod config;
-pub mod cursors;
+pub mod delivery;
 #[cfg(test)]
 mod golden_tests;
 pub mod groups;

@@ -23,11 +23,11 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
-use crate::cursors::Cursors;
+use crate::delivery::Cursors;
 use crate::log::Log;
 use crate::log_limit::LogLimit;
 
-pub use crate::cursors::{
+pub use crate::delivery::{
     CREDIT_MAX, ConsumeError, ConsumerSpec, Deaths, Delivered, Events, GetResult, Message, MessagesLost, PEEK_MAX,
     PeekState, PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
     Subscription,

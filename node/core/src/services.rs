@@ -8,7 +8,7 @@ use model::{GroupId, NodeId};
 
 use crate::cluster::ClientScope;
 use crate::cluster::bootstrap::Bootstrap;
-use crate::cursors::digest;
+use crate::delivery::digest;
 use crate::peer::clock::ClockReport;
 use crate::peer::hello::Hello;
 use crate::peer::listener::Services;

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit};
 use crate::base::{Base, Error, PartitionRef};
 use crate::cluster::Cluster;
-use crate::cursors::{Cursors, NamedCursor, StreamError, StreamHandle};
+use crate::delivery::{Cursors, NamedCursor, StreamError, StreamHandle};
 use crate::groups::{CoordinatorError, Groups, ShareGroupError};
 use crate::log::Log;
 use crate::log_limit::LogLimit;

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
-use crate::cursors::Cursors;
+use crate::delivery::Cursors;
 use crate::queues::Queues;
 use crate::rpc::subjects::Interest;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::cursors::{Advisory, ConsumerEvent, Termination};
+use node_core::delivery::{Advisory, ConsumerEvent, Termination};
 use node_core::subjects::ReplyInbox;
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use node_core::access::Rate;
-use node_core::cursors::StreamHandle;
+use node_core::delivery::StreamHandle;
 use node_core::subjects::{Recipients, ReplyInbox, server_name};
 use serde::Deserialize;
 use serde_json::{Value, json};

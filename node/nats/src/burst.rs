@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use node_core::access::Rate;
-use node_core::cursors::{Delivery, Leased, Page, StreamEntry, StreamError};
+use node_core::delivery::{Delivery, Leased, Page, StreamEntry, StreamError};
 use node_core::subjects::{Receiver, Recipients};
 use tokio::time::Instant;
 use wire::nats::Message;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::GroupId;
 use model::controller::topology::SubjectStream;
 use node_core::access::Throttle;
-use node_core::cursors::Cursors;
+use node_core::delivery::Cursors;
 use node_core::listening::WriteBuffer;
 use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Errors with the codes by which JetStream's clients tell them apart.
 use model::stream::{ConsumerConflict, IdRefusal, StreamRefusal, UnmetCondition};
 use node_core::access::Forbidden;
-use node_core::cursors::StreamError;
+use node_core::delivery::StreamError;
 use node_core::queues::TopologyFailure;
 use node_core::subjects::StreamFailure;
 use serde::Serialize;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use node_core::access::{Permit, Read, Write};
-use node_core::cursors::{LinePlace, NamedCursor, StreamError};
+use node_core::delivery::{LinePlace, NamedCursor, StreamError};
 use node_core::subjects::{Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};

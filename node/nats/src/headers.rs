@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::mem::take;
 
-use node_core::cursors::StreamEntry;
+use node_core::delivery::StreamEntry;
 use node_core::message::{ENVELOPE, PROPERTIES, REDIS_VALUE, ROUTING_KEY, envelope, is_marked};
 use node_core::subjects::is_requester;
 use wire::kafka::batch::Record;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::subject;
 use node_core::access::Read;
-use node_core::cursors::{NamedCursor, PullError, StreamError};
+use node_core::delivery::{NamedCursor, PullError, StreamError};
 use node_core::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_core::access::Describe;
-use node_core::cursors::{PullError, StreamError};
+use node_core::delivery::{PullError, StreamError};
 use node_core::subjects::PushConsumer;
 use tokio::time::sleep;
 use wire::nats::Headers;

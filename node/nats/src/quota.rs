@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use node_core::access::{Rate, Throttle};
-use node_core::cursors::{Cursors, HeldLeases};
+use node_core::delivery::{Cursors, HeldLeases};
 use node_core::listening::WriteBuffer;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

@@ -2,7 +2,7 @@
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::Rate;
-use node_core::cursors::{
+use node_core::delivery::{
     Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, LinePlace, ReadWatermark, StreamError, TakeRequest,
 };
 use node_core::listening::MemoryPermit;

@@ -11,7 +11,7 @@ use node_core::access::{
     Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Rate, Read, Throttle,
 };
 use node_core::cluster::RegisteredConnection;
-use node_core::cursors::{Cursors, Handover, NamedCursor, StreamHandle};
+use node_core::delivery::{Cursors, Handover, NamedCursor, StreamHandle};
 use node_core::queues::Queues;
 use node_core::subjects::{ChannelSession, Subjects};
 use parking_lot::Mutex;

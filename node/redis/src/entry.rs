@@ -2,7 +2,7 @@
 //! Invariant: an entry comes back with the fields that it was added with, in their order.
 use bytes::Bytes;
 use model::stream::Id;
-use node_core::cursors::StreamEntry;
+use node_core::delivery::StreamEntry;
 use node_core::message::{REDIS_VALUE, RESERVED, envelope};
 use wire::Decimal;
 use wire::resp::{Protocol, Reply, put_array, put_bulk, put_joined_bulk};

@@ -1,7 +1,7 @@
 //! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
 use model::stream::{IdRefusal, StreamRefusal};
 use node_core::access::Forbidden;
-use node_core::cursors::StreamError;
+use node_core::delivery::StreamError;
 use node_core::queues::{KeyError, TopologyFailure};
 use node_core::subjects::ChannelError;
 

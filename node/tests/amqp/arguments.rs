@@ -10,7 +10,7 @@ use crate::amqp::policies::has;
 use crate::support::node::until;
 
 fn table(arguments: &Value) -> Table {
-    ::node::base::message::fields::table_from_json(arguments.as_object().expect("an object")).expect("a table")
+    ::node::message::fields::table_from_json(arguments.as_object().expect("an object")).expect("a table")
 }
 
 async fn consume(client: &mut Frames, queue: &str) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 use model::PartitionIndex;
 use model::stream::{Id, Leases, Rules, WantedId};
 use node::access::{Caller, Permit};
-use node::cursors::{CursorStart, NewEntry, StreamHandle, TakeRequest};
+use node::delivery::{CursorStart, NewEntry, StreamHandle, TakeRequest};
 use node::rooms::Rooms;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Acknowledgements that arrive with a pull, or just before it.
 use harness::nats::{Message, Nats};
 use node::access::Permit;
-use node::cursors::{RangeBound, ReadRange};
+use node::delivery::{RangeBound, ReadRange};
 use node::seams::formats::Formats;
 use serde_json::json;
 

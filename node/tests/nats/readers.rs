@@ -6,7 +6,7 @@ use harness::nats::{Message, Nats};
 use model::PartitionIndex;
 use node::access::Permit;
 use node::config::Extras;
-use node::cursors::{RangeBound, ReadRange, StreamHandle};
+use node::delivery::{RangeBound, ReadRange, StreamHandle};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 

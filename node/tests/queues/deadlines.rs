@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use model::controller::topology::Arguments;
 use node::access::Permit;
-use node::cursors::{Lifetime, StreamError, StreamHandle};
+use node::delivery::{Lifetime, StreamError, StreamHandle};
 use tokio::time::{Instant, sleep_until};
 
 use super::named::create;

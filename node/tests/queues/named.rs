@@ -5,7 +5,7 @@ use futures::future::join_all;
 use model::controller::topology::Arguments;
 use model::stream::{Id, LeaseVerdict, Leases, Receipt, Rules, StreamRefusal, Terms, WantedId};
 use node::access::{Caller, Permit};
-use node::cursors::{
+use node::delivery::{
     ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
 };
 use node::rooms::Rooms;

@@ -2,7 +2,7 @@
 use harness::nats::{Message, Nats};
 use model::controller::security::{Role, SecurityChange, UserChange};
 use node::access::{Caller, Permit, Principal};
-use node::cursors::{RangeBound, ReadRange};
+use node::delivery::{RangeBound, ReadRange};
 use node::log::NewRecord;
 use node::message::{Content, PROPERTIES};
 use node::seams::formats::Formats;

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use model::GroupId;
 use model::controller::topology::LogOperation;
 use node_core::access::{Caller, Delete};
-use node_core::cursors::{TrimRequest, TrimStrategy};
+use node_core::delivery::{TrimRequest, TrimStrategy};
 use node_core::rooms::Rooms;
 use raft::Group;
 use tokio::task::JoinHandle;

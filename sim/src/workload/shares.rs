@@ -13,7 +13,7 @@ use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
 use node_core::access::{Caller, Describe};
-use node_core::cursors::{CursorAddress, CursorError, NamedCursorDetail};
+use node_core::delivery::{CursorAddress, CursorError, NamedCursorDetail};
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

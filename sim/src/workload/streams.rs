@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::access::{AlterConfigs, Caller};
-use node_core::cursors::CursorAddress;
+use node_core::delivery::CursorAddress;
 use node_core::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

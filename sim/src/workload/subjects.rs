@@ -7,7 +7,7 @@ use futures::FutureExt;
 use model::controller::topology::DEFAULT_VHOST;
 use model::subject;
 use node_core::access::{Permit, Read};
-use node_core::cursors::{Cursors, RangeBound, ReadRange, StreamEntry, StreamHandle};
+use node_core::delivery::{Cursors, RangeBound, ReadRange, StreamEntry, StreamHandle};
 use node_core::rooms::Rooms;
 use rand::RngExt;
 use rand::rngs::SmallRng;

@@ -7,7 +7,7 @@ use model::controller::topology::max_rate;
 use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::{Rate, Read};
 use node_core::cluster::ConsumerReport;
-use node_core::cursors::MeteredCredit;
+use node_core::delivery::MeteredCredit;
 use node_core::queues::replies::PSEUDO_QUEUE;
 use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, GetResult};
 use tokio::sync::mpsc;

@@ -10,7 +10,7 @@ use model::controller::topology::Queue;
 use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
 use node_core::base::trace::{Traced, TracedOperation, age_ms};
-use node_core::cursors::MeteredCredit;
+use node_core::delivery::MeteredCredit;
 use node_core::message::{Content, envelope, record};
 use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 use tokio::sync::mpsc;

@@ -2,7 +2,7 @@
 
 use model::controller::topology::{LogOperation, Queue, age_ms};
 use model::exchange::ArgValue;
-use node_core::cursors::{HeaderFilter, ReaderSpec, ReaderStart};
+use node_core::delivery::{HeaderFilter, ReaderSpec, ReaderStart};
 use wire::amqp::{Table, Value};
 
 use super::{Channel, argument};

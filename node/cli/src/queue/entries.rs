@@ -1,6 +1,6 @@
 //! What `flotilla queue describe` and `peek` show of a Redis stream, a JetStream stream or a bucket.
 
-use node_core::cursors::{CursorFigures, NamedCursorReport};
+use node_core::delivery::{CursorFigures, NamedCursorReport};
 use node_core::queues::{EntryForm, EntryPage, EntryReport};
 
 use crate::output::{bytes, known, table, time};

@@ -2,7 +2,7 @@
 
 use maud::html;
 use node_core::access::{Delete, Read};
-use node_core::cursors::CursorRedriven;
+use node_core::delivery::CursorRedriven;
 use node_core::queues::EntryForm;
 
 use super::Field::Line;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use node_core::access::{Describe, Read};
-use node_core::cursors::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
+use node_core::delivery::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
 use node_core::monitor::Lag;
 use node_core::queues::{EntryForm, EntryReport};
 

@@ -2,7 +2,7 @@
 //! a cursor in each partition instead of an owner.
 
 use maud::{Markup, html};
-use node_core::cursors::NamedCursorReport;
+use node_core::delivery::NamedCursorReport;
 use node_core::groups::{ConsumerGroup, PartitionLag};
 use node_core::monitor::{ChartTarget, Lag, lags_by_member};
 

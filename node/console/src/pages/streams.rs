@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use model::controller::Topic;
 use model::controller::topology::Queue;
 use node_core::base::Gathered;
-use node_core::cursors::NamedCursorReport;
+use node_core::delivery::NamedCursorReport;
 use node_core::monitor::{ChartTarget, Lag};
 use node_core::queues::{EntryForm, QueueStats};
 

@@ -2,7 +2,7 @@
 //! Invariant: a condition is judged on the deadline that the renewal then names.
 use super::ATTEMPTS_MAX;
 use crate::access::{Caller, Delete, Describe, Permit, Write};
-use crate::cursors::{Lifetime, StreamHandle};
+use crate::delivery::{Lifetime, StreamHandle};
 use crate::queues::{KeyError, Queues};
 
 /// The conditions of a new deadline, which must all hold. A key without a deadline lives longest.

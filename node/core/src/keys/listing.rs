@@ -4,7 +4,7 @@ use model::controller::security::{Authorization, Operation};
 
 use super::resource;
 use crate::access::{Caller, Permit, Read, Write};
-use crate::cursors::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use crate::delivery::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use crate::queues::{KeyError, Queues};
 
 /// Enough records for a walk to catch up with the writers.

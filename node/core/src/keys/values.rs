@@ -8,7 +8,7 @@ use model::stream::{Condition, IdRefusal, KeyEnd, StreamRefusal, Ttl, UnmetCondi
 
 use super::ATTEMPTS_MAX;
 use crate::access::{Caller, Permit, Read, Write};
-use crate::cursors::{FoundKey, NewEntry, StreamError, StreamHandle, digest};
+use crate::delivery::{FoundKey, NewEntry, StreamError, StreamHandle, digest};
 use crate::queues::{KeyError, Queues};
 
 /// What a string must be for a change to be made.

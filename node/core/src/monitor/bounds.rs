@@ -2,7 +2,7 @@
 
 use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX, STRINGS_PERCENT_WARNED};
 
-use crate::cursors::{CursorBound, ReachedBound};
+use crate::delivery::{CursorBound, ReachedBound};
 
 pub(super) fn what(reached: &ReachedBound) -> String {
     let subject = subject(reached);

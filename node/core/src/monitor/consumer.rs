@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::lag::{Lag, lags_by_member};
-use crate::cursors::{NamedCursorReport, QueueStats};
+use crate::delivery::{NamedCursorReport, QueueStats};
 use crate::groups::{ConsumerGroup, PartitionLag};
 use crate::rpc::tools::ChartTarget;
 

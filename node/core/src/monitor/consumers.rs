@@ -14,7 +14,7 @@ use super::Monitor;
 use super::consumer::{ConsumerKind, ConsumerStatus};
 use super::lag::SLOW_MS;
 use crate::access::Caller;
-use crate::cursors::{LogReports, NamedCursorReport, QueueStats};
+use crate::delivery::{LogReports, NamedCursorReport, QueueStats};
 use crate::groups::ConsumerGroup;
 use crate::metrics::{ConsumerLabel, ConsumerRow};
 

@@ -14,7 +14,7 @@ use super::lag::Lag;
 use super::transactions::HeldPartition;
 use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::config::units::rounded_duration;
-use crate::cursors::{CursorBound, ReachedBound};
+use crate::delivery::{CursorBound, ReachedBound};
 
 /// The severity of a health finding, from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Monitor;
 use super::consumer::ConsumerStatus;
 use crate::access::Caller;
-use crate::cursors::CursorDeliveries;
+use crate::delivery::CursorDeliveries;
 
 /// How long a report answers further requests. An autoscaler asks once for each of its consumers.
 const REUSE_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::cursors::NamedCursorReport;
+use crate::delivery::NamedCursorReport;
 use crate::groups::{ConsumerGroup, GroupMember, PartitionLag};
 
 /// A consumer is slow once a record has waited for it this long.

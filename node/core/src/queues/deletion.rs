@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
 use crate::access::{Caller, Configure, Permit};
-use crate::cursors::{StreamError, StreamHandle};
+use crate::delivery::{StreamError, StreamHandle};
 
 /// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use model::{GroupId, NodeId};
 use super::Queues;
 use super::headers::MessageHeaders;
 use crate::access::Permit;
-use crate::cursors::Topology;
+use crate::delivery::Topology;
 use crate::message::{Content, Death, key_text};
 use crate::peer::refusal::RemoteError;
 use crate::rpc::queues::Request;

@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use super::{PEEK_MAX, Queues};
 use crate::access::{Caller, Forbidden, Guarded, Permit, Read};
 use crate::config::units::show_duration;
-use crate::cursors::{CursorError, RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle};
+use crate::delivery::{CursorError, RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle};
 use crate::message::view::brief_text;
 use crate::message::{KEY_OPERATION, MARKER_REASON, REDIS_VALUE, RESERVED, envelope};
 use crate::rpc::tools::RecordField;

@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 use super::Queues;
 use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
-use crate::cursors::{StreamError, StreamHandle};
+use crate::delivery::{StreamError, StreamHandle};
 use crate::log_limit::LogLimit;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::requests::{CommittedTopics, HistoryBytes, Trim};

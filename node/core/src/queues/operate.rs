@@ -9,7 +9,7 @@ use super::{ConsumeError, QueueCounts, Queues};
 use crate::access::{Permit, Read};
 use crate::base::AskError;
 use crate::config::units::{PastEnd, Whence};
-use crate::cursors::require_cursor;
+use crate::delivery::require_cursor;
 use crate::log::LogState;
 use crate::rpc::queues::{Request, Response, SeekTo};
 

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::{ConsumeError, EntryReport, PEEK_MAX, Queues};
 use crate::access::{Permit, Read};
-use crate::cursors::{RangeBound, ReadRange};
+use crate::delivery::{RangeBound, ReadRange};
 use crate::message::fields::properties_view;
 use crate::message::unpacker::Unpacker;
 use crate::message::{Content, view};

@@ -19,7 +19,7 @@ use super::{
     Subscription,
 };
 use crate::access::{Caller, Forbidden, Permit, Read, Write};
-use crate::cursors::require_cursor;
+use crate::delivery::require_cursor;
 use crate::message::unpacker::Unpacker;
 use crate::message::{Content, view};
 

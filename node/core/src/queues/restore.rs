@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Declaration, Queues, StreamDeclaration, TopologyFailure};
 use crate::access::{Caller, Forbidden, Permit, Run, Write};
-use crate::cursors::{LoadStep, StreamError, StreamHandle};
+use crate::delivery::{LoadStep, StreamError, StreamHandle};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreRequest {

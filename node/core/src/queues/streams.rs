@@ -9,7 +9,7 @@ use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
 use super::{Queues, TopologyFailure};
 use crate::access::{Action, Caller, Create, Delete, Forbidden, Permit};
 use crate::cluster::random_topic_id;
-use crate::cursors::{StreamError, StreamHandle};
+use crate::delivery::{StreamError, StreamHandle};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {

@@ -12,7 +12,7 @@ use super::{KeyError, Queues, TopologyFailure};
 use crate::access::Caller;
 use crate::base::AskError;
 use crate::cluster::random_topic_id;
-use crate::cursors::{StreamError, StreamHandle, StringsState};
+use crate::delivery::{StreamError, StreamHandle, StringsState};
 use crate::peer::refusal::RemoteError;
 use crate::rpc::requests::Strings;
 

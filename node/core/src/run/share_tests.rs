@@ -20,7 +20,7 @@ use super::tests::{PATIENCE, serving, settle};
 use super::*;
 use crate::access::{Caller, Permit, Principal};
 use crate::base::PartitionRef;
-use crate::cursors::{CursorStart, NamedCursor, StreamHandle};
+use crate::delivery::{CursorStart, NamedCursor, StreamHandle};
 use crate::log::AppendRequest;
 use crate::shares::{
     AcquireLimit, PartitionRequest, PartitionResponse, SessionEnd, ShareError, ShareOffset, ShareSession,

@@ -18,7 +18,7 @@ use super::*;
 use crate::access::{Caller, Permit};
 use crate::base::PartitionRef;
 use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
-use crate::cursors::{PublishOptions, TrimRequest, TrimStrategy};
+use crate::delivery::{PublishOptions, TrimRequest, TrimStrategy};
 use crate::log::AppendRequest;
 use crate::message::marked;
 use crate::queues::{ConsumerSpec, QueueEvent};

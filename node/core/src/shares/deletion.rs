@@ -8,7 +8,7 @@ use model::{PartitionIndex, TopicId};
 use super::{ShareError, Shares, in_time};
 use crate::access::{Delete, GroupName, Permit};
 use crate::base::PartitionRef;
-use crate::cursors::NamedCursor;
+use crate::delivery::NamedCursor;
 use crate::groups::CoordinatorError;
 
 /// The state of a share group whose deletion has begun.

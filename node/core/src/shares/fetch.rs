@@ -13,7 +13,7 @@ use super::session::{Holder, Member, ShareSession};
 use super::{PARTITION_TIMEOUT, ShareError};
 use crate::access::{Caller, Permit, Read};
 use crate::base::{Error, Leader, PartitionRef};
-use crate::cursors::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor, ReadWatermark, StreamError};
+use crate::delivery::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor, ReadWatermark, StreamError};
 
 /// How often a waiting fetch tries a partition again for which it has no place in a line.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,7 +9,7 @@ use super::opening::Start;
 use super::{ShareError, Shares, in_time};
 use crate::access::{Caller, Delete, Describe, GroupName, Permit, Read};
 use crate::base::{Error, PartitionRef};
-use crate::cursors::NamedCursor;
+use crate::delivery::NamedCursor;
 
 /// How far a share group has come in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

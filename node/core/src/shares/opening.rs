@@ -9,7 +9,7 @@ use model::stream::{Leases, Rules, ShareRules, StreamRefusal};
 use super::{ShareError, Shares};
 use crate::access::{Permit, Read};
 use crate::base::{Error, PartitionRef};
-use crate::cursors::{CursorStart, NamedCursor, SeekTo, StreamError};
+use crate::delivery::{CursorStart, NamedCursor, SeekTo, StreamError};
 
 /// How often an opening begins again because another has changed the cursor meanwhile.
 const ATTEMPTS_MAX: usize = 3;

@@ -13,7 +13,7 @@ use super::opening::Start;
 use super::{ShareError, Shares, in_time};
 use crate::access::{Permit, Read};
 use crate::base::PartitionRef;
-use crate::cursors::NamedCursor;
+use crate::delivery::NamedCursor;
 
 /// How long a session leaves a partition alone whose cursor it could not open.
 const REOPEN_DELAY: Duration = Duration::from_millis(500);

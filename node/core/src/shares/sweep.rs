@@ -17,7 +17,7 @@ use super::deletion::deleting;
 use super::{Shares, in_time};
 use crate::access::Permit;
 use crate::base::PartitionRef;
-use crate::cursors::NamedCursor;
+use crate::delivery::NamedCursor;
 
 /// A change of configs does not wait for this.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);

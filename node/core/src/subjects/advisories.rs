@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{SubjectSession, Subjects, time_text};
 use crate::access::Caller;
-use crate::cursors::{Advisory, ConsumerEvent, Termination};
+use crate::delivery::{Advisory, ConsumerEvent, Termination};
 
 impl Subjects {
     /// Announces what the leaders on this node do without a client's request. Only a node that serves subjects may run

@@ -6,7 +6,7 @@ use model::stream::{Ephemeral, NamedCursorView, Receipt, RetentionPolicy, Stream
 
 use super::{StreamFailure, SubjectSession};
 use crate::access::{AccessDecision, Action, Describe, Forbidden, Permit, Read, on_stream};
-use crate::cursors::{Advisory, ConsumerEvent, NamedCursor, StreamError, StreamHandle};
+use crate::delivery::{Advisory, ConsumerEvent, NamedCursor, StreamError, StreamHandle};
 
 fn group_of(cursor: &NamedCursor) -> Resource<'_> {
     on_stream(Resource::group(&cursor.name), cursor.stream.queue())

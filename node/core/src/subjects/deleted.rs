@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::SubjectSession;
 use crate::access::{Describe, Permit};
-use crate::cursors::{RangeBound, ReadRange, StreamError, StreamHandle};
+use crate::delivery::{RangeBound, ReadRange, StreamError, StreamHandle};
 
 /// A span with more messages than this is halved rather than read.
 const READ_MAX: usize = 256;

@@ -22,7 +22,7 @@ use super::channel_table::ChannelMessage;
 use super::route::{Envelope, Route};
 use super::table::Table;
 use crate::cluster::ListenerKind;
-use crate::cursors::Offers;
+use crate::delivery::Offers;
 use crate::peer::link::Failure;
 use crate::rpc::subjects::{Batch, Interest, MemberLogin, Role, SHARDED, Supplement, Taken};
 use crate::seams::formats::V18;

@@ -8,7 +8,7 @@ use model::subject;
 
 use super::{StreamFailure, SubjectSession};
 use crate::access::{Delete, Permit, Read};
-use crate::cursors::{
+use crate::delivery::{
     RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle, SubjectCount, TrimRequest, TrimStrategy,
 };
 

@@ -21,7 +21,7 @@ use super::route::{Envelope, Route};
 use super::table::{Audience, Local};
 use super::{Receiver, RouteResult, SESSION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX, Subjects, TEXT_WEIGHT, WORD_BYTES};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, beyond_grant, on_topic_of};
-use crate::cursors::{self, PublishOptions, StreamHandle};
+use crate::delivery::{self as cursors, PublishOptions, StreamHandle};
 use crate::message::{Content, tabulate};
 use crate::rpc::subjects::{Interest, Role};
 

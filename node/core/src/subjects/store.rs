@@ -11,7 +11,7 @@ use wire::nats::{self, Message};
 use super::session::without_requester;
 use super::{BoundStream, PurgeRequest, SubjectSession};
 use crate::access::{Delete, Permit, Write};
-use crate::cursors::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
+use crate::delivery::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
 use crate::message::MESSAGE_TTL;
 
 /// How often a publish reads the log to check what it expects, while other publishes come between.

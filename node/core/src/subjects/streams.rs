@@ -13,7 +13,7 @@ use wire::nats::is_word;
 use super::{BoundStream, SubjectSession, Subjects};
 use crate::access::{Action, Delete, Describe, Forbidden, Guarded, Permit};
 use crate::cluster::random_topic_id;
-use crate::cursors::{StreamError, StreamHandle};
+use crate::delivery::{StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
 
 /// How often, and how many times, a change looks whether the log obeys its new rules.

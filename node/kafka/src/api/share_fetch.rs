@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::NodeId;
 use node_core::access::Rate;
-use node_core::cursors::{Acquired, AcquiredRange};
+use node_core::delivery::{Acquired, AcquiredRange};
 use node_core::listening::MemoryPermit;
 use node_core::shares::{AcquireLimit, PartitionResponse, ShareFetch};
 use tokio::time::{Instant, sleep_until, timeout_at};

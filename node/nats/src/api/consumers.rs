@@ -6,7 +6,7 @@ use model::controller::security::Operation;
 use model::stream::{Delivered, Ephemeral, Id, LeaseVerdict, Leases, NamedCursorView, Receipt, Rules, StreamRefusal};
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
-use node_core::cursors::{
+use node_core::delivery::{
     Advisory, ConsumerEvent, CursorStart, NamedCursor, PendingQuery, RangeBound, ReadRange, StreamError,
 };
 use node_core::subjects::SubjectError;

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
 use node_core::access::{Delete, Describe, Permit, Rate, Read};
-use node_core::cursors::{self, RangeBound, ReadRange, StreamEntry};
+use node_core::delivery::{self as cursors, RangeBound, ReadRange, StreamEntry};
 use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

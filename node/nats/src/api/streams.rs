@@ -7,7 +7,7 @@ use model::controller::topology::SubjectStream;
 use model::level::Level;
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
-use node_core::cursors;
+use node_core::delivery as cursors;
 use node_core::subjects::{BoundStream, StreamFailure};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use model::config::REDIS_VALUE;
 use model::stream::{DeletePolicy, Id, IdRefusal, StreamRefusal, WantedId};
 use node_core::access::{Delete, Describe, Permit, Write};
-use node_core::cursors::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use node_core::delivery::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use tokio::sync::oneshot;
 use wire::resp::{Reply, Unknown};
 

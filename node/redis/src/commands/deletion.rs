@@ -2,7 +2,7 @@
 use model::controller::topology::LogOperation;
 use model::stream::{DeletePolicy, DeleteResult};
 use node_core::access::{Delete, Permit, Read};
-use node_core::cursors::{NamedCursor, StreamHandle};
+use node_core::delivery::{NamedCursor, StreamHandle};
 use wire::resp::Reply;
 
 use crate::client::Client;

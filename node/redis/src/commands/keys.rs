@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use model::controller::security::Operation;
 use model::controller::topology::LogOperation;
 use node_core::access::{Delete, Permit};
-use node_core::cursors::StreamHandle;
+use node_core::delivery::StreamHandle;
 use node_core::queues::{KeyPage, KeyType};
 use wire::resp::{Glob, Reply};
 

@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt};
 use model::GroupId;
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
-use node_core::cursors::{
+use node_core::delivery::{
     BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, IdleClaim, IdleMessage, LinePlace, NamedCursor,
     Page, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest,
 };

@@ -2,7 +2,7 @@
 use model::PartitionIndex;
 use model::controller::security::SecurityChange;
 use node::access::Permit;
-use node::cursors::StreamHandle;
+use node::delivery::StreamHandle;
 use wire::kafka::ErrorCode::{
     InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached, ShareSessionNotFound,
 };

@@ -1,6 +1,6 @@
 //! Which member gets a record next: the line of waiting members, and order by key.
 use model::PartitionIndex;
-use node::cursors::StreamHandle;
+use node::delivery::StreamHandle;
 use wire::kafka::messages::{ShareFetchRequest, ShareFetchResponse};
 
 use super::clients::{ACCEPT, EARLIEST, Member, OK, Queue, RELEASE, acquired, delivered, partitions};

@@ -14,7 +14,7 @@ use model::partition::PartitionMachine;
 use model::stream::{self, Change, Command, Id, Outline, Position, Rules, Start, StreamLimits, Take};
 use model::{At, Out};
 use node_core::access::Caller;
-use node_core::cursors::LoadStep;
+use node_core::delivery::LoadStep;
 use node_core::queues::{RestoreRequest, StreamDeclaration};
 use node_core::rooms::Rooms;
 use rand::SeedableRng;

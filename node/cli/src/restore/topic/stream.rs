@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
 use model::controller::topology::{LogKind, topic_name};
 use node_core::cluster::ADMIN_ADDRESS_CONFIG;
-use node_core::cursors::LoadStep;
+use node_core::delivery::LoadStep;
 use node_core::queues::{RestorePlan, RestoreRequest, StreamDeclaration};
 use node_core::seams::{Clock, SystemClock};
 use raft::backup::Replay;

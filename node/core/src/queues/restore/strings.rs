@@ -8,7 +8,7 @@ use model::stream::{Outline, StreamLimits};
 use tokio::time::{Instant, sleep};
 
 use super::NotRestored;
-use crate::cursors::{StreamError, StringsState};
+use crate::delivery::{StreamError, StringsState};
 use crate::queues::Queues;
 use crate::queues::strings::creation;
 

@@ -5,7 +5,7 @@ use model::stream::WantedId;
 use wire::kafka::batch::Batch;
 
 use super::*;
-use crate::cursors::{NewEntry, TrimRequest, TrimStrategy};
+use crate::delivery::{NewEntry, TrimRequest, TrimStrategy};
 
 async fn release(session: &ShareSession, partition: PartitionRef, first: i64, last: i64) {
     let acknowledgements = vec![Acknowledgement { first, last, verdict: LeaseVerdict::Release { delay_ms: 0 } }];

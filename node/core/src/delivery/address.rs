@@ -1,0 +1,72 @@
+//! How callers name a log and its named cursors, and which rights those need: Kafka's, on the topic and on the cursor's
+//! name as a group.
+use std::sync::Arc;
+
+use model::controller::security::{Operation, Resource, Right};
+use model::controller::topology::Queue;
+use model::controller::{Image, Topic};
+use model::{GroupId, PartitionIndex};
+
+use crate::access::{Guarded, Permit, on_log, on_stream};
+
+/// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
+#[derive(Clone, Debug)]
+pub struct StreamHandle(pub(crate) Arc<Queue>);
+
+/// A cursor of a log, which need not exist.
+#[derive(Clone, Debug)]
+pub struct NamedCursor {
+    pub stream: StreamHandle,
+    pub name: String,
+}
+
+impl StreamHandle {
+    /// `None` if the topic has no such partition, or holds no records.
+    pub fn of_partition(image: &Image, topic: &Topic, index: PartitionIndex) -> Option<Self> {
+        let plain = Queue::of_partition(topic, index)?;
+        Some(Self(image.queue_of_topic(topic.id).cloned().unwrap_or_else(|| Arc::new(plain))))
+    }
+
+    pub fn of_queue(queue: Arc<Queue>) -> Self {
+        Self(queue)
+    }
+
+    /// Who may do something to a queue may do it to the queue's log.
+    pub fn permit_of<A>(queue: Permit<A, Arc<Queue>>) -> Permit<A, Self> {
+        Permit::node(Self(queue.into_inner()))
+    }
+
+    /// The name of the stream, queue or topic.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// For a partition without a queue, one that stands in.
+    pub fn queue(&self) -> &Arc<Queue> {
+        &self.0
+    }
+
+    pub fn group(&self) -> GroupId {
+        self.0.partition_group
+    }
+
+    pub fn cursor(&self, name: &str) -> NamedCursor {
+        NamedCursor { stream: self.clone(), name: name.to_owned() }
+    }
+}
+
+impl Guarded for StreamHandle {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        on_log(&self.0, operation, image)
+    }
+}
+
+/// Whoever changes a cursor must be allowed to read its log.
+impl Guarded for NamedCursor {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let reading = if operation == Operation::Describe { operation } else { Operation::Read };
+        let mut rights = self.stream.rights(reading, image);
+        rights.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
+        rights
+    }
+}

@@ -1,0 +1,40 @@
+//! Turns a client's receipts into those that apply needs, by what the leader knows of the cursor.
+//! Invariant: a terminated message dies before an acknowledgement of earlier ones could cover it.
+use model::stream::{Cursor, CursorRef, Id, LeaseVerdict, Receipt};
+
+use crate::delivery::Handle;
+use crate::delivery::dispatch::stream_calls::Result;
+
+impl Handle {
+    /// Returns once the receipts are committed.
+    pub(crate) async fn acknowledge(&self, which: CursorRef, mut receipts: Vec<Receipt>) -> Result<()> {
+        if receipts.iter().any(|receipt| receipt.verdict == LeaseVerdict::Renew) {
+            self.named(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
+        }
+        let terminated = receipts.iter().filter(|receipt| receipt.verdict == LeaseVerdict::Reject);
+        let last_terminated = terminated.map(|receipt| receipt.offset).max();
+        self.settle(which, receipts).await?;
+
+        if let Some(offset) = last_terminated {
+            let earlier = self.named(which, |cursor, _| accept_before(cursor, offset))?;
+            self.settle(which, Vec::from_iter(earlier)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A worker may be at work on an earlier delivery of a message, and apply renews only the lease of the latest.
+fn renew_latest(cursor: &Cursor, receipts: &mut [Receipt]) {
+    for receipt in receipts.iter_mut().filter(|receipt| receipt.verdict == LeaseVerdict::Renew) {
+        if let Some((_, owner)) = cursor.leased(receipt.offset) {
+            receipt.deliveries = owner.deliveries;
+        }
+    }
+}
+
+/// The receipt that acknowledges all pending messages before `offset`, if the cursor is cumulative.
+fn accept_before(cursor: &Cursor, offset: i64) -> Option<Receipt> {
+    cursor.leases().filter(|leases| leases.is_cumulative)?;
+    let (_, last) = cursor.owners(None, Id::ZERO).take_while(|(_, owner)| owner.offset < offset).last()?;
+    Some(Receipt { offset: last.offset, deliveries: last.deliveries, verdict: LeaseVerdict::Accept })
+}

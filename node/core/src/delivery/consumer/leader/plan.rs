@@ -1,0 +1,270 @@
+//! Plans the takes that wait for one cursor: reads its due and its next unread records, and shares them out in order.
+//! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use model::cursor::ackset::Ranges;
+use model::cursor::ackset::keys::Window;
+use model::partition::PartitionMachine;
+use model::stream::{self, Change, Command, Cursor, CursorRef, Position, Reply, StreamRefusal};
+
+use crate::delivery::dispatch::stream_calls::{Result, extent_of, seen};
+use crate::delivery::key_order::windows::{self as ordered, Windows};
+use crate::delivery::page::{Fetched, PAGE_BYTES, PAGE_MAX};
+use crate::delivery::proposals::{Taken, Waiting};
+use crate::delivery::{Acquired, ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
+use crate::log::StoredBatch;
+use crate::rpc::streams::CallError;
+
+pub(crate) struct Planned {
+    pub(crate) which: CursorRef,
+    pub(crate) waiting: Waiting,
+    pub(crate) entries: Vec<StreamEntry>,
+    pub(crate) portion: Portion,
+    pub(crate) skipped: Ranges,
+    pub(crate) seen: ReadWatermark,
+    /// The plan has left messages that could be handed out.
+    pub(crate) has_more: bool,
+}
+
+/// What the take of a share group has instead of entries.
+#[derive(Default)]
+pub(crate) struct Portion {
+    pub(crate) messages: Vec<Position>,
+    pub(crate) batches: Vec<StoredBatch>,
+}
+
+/// The next unread offsets of a cursor.
+#[derive(Default)]
+pub(crate) struct Unread {
+    /// Ascending.
+    pub(crate) offsets: Vec<i64>,
+    /// The ranges of removed records among them.
+    pub(crate) removed: Vec<(i64, i64)>,
+    pub(crate) has_more: bool,
+}
+
+impl Planned {
+    pub(crate) fn command(&self) -> Command {
+        let Waiting { take: TakeRequest { consumer, .. }, token, .. } = &self.waiting;
+        let mut messages = self.portion.messages.clone();
+        messages.extend(self.entries.iter().map(|entry| entry.position));
+        let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
+        Command::Change(self.which, Change::Take(take))
+    }
+
+    fn page(&self, entries: Vec<StreamEntry>) -> Page {
+        // A take that has lost messages to a trim, or to newer ones of their keys, looks again.
+        let left = self.has_more || entries.len() < self.entries.len();
+        Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
+    }
+
+    /// Answers a take that would change nothing.
+    pub(crate) fn answer_idle(self) {
+        let taken = Taken { page: self.page(Vec::new()), acquired: Acquired::default() };
+        let _gone = self.waiting.responder.send(Ok(taken));
+    }
+
+    /// The messages of the portion that apply has given to this take.
+    fn acquired(&mut self, handle: &Handle) -> Result<Acquired> {
+        let Portion { messages, batches } = std::mem::take(&mut self.portion);
+        let Some((first, last)) = messages.first().zip(messages.last()) else { return Ok(Acquired::default()) };
+        handle.named(self.which, |cursor, _| {
+            let leased = cursor.leased_ranges(first.offset, last.offset + 1);
+            Acquired::of(batches, leased.filter(|range| range.token == self.waiting.token))
+        })
+    }
+}
+
+impl Waiting {
+    /// How many of the first entries the take gets. An entry without one of the exact `sizes` is estimated.
+    fn share_of(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
+        let count = self.share.min(entries.len());
+        let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
+
+        let names = overhead.saturating_sub(ByteLimit::DELIVERY_BYTES);
+        let mut taken = 0;
+        let fitting = entries.iter().take(count).take_while(|StreamEntry { position, record, .. }| {
+            let body = record.key.iter().chain(&record.value).map(|part| part.len()).sum::<usize>();
+            let estimate = overhead + body + record.headers.bytes() + 2 * record.headers.len();
+            taken += sizes.get(&position.offset).map_or(estimate, |size| names + size);
+            taken <= bytes
+        });
+        fitting.count().max(if is_strict { 0 } else { count.min(1) })
+    }
+
+    /// Whether the take should be repeated at once; `None` if the line has no say in that. A consumer that will not
+    /// wait asks until the others have taken their shares, since one of them may be gone.
+    fn goes_on(&self, taken: usize) -> Option<bool> {
+        (self.is_rationed && taken == self.share).then_some(taken == 0 && self.ticket.is_none())
+    }
+}
+
+impl Unread {
+    pub(crate) fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+        let mut unread = Unread::default();
+        for (mut from, to) in cursor.unread(extent_of(cursor, machine)) {
+            for (first, end) in machine.stream().present(from, to).chain([(to, to)]) {
+                if from < first {
+                    unread.removed.push((from, first));
+                }
+                let room = count - unread.offsets.len();
+                unread.offsets.extend((first..end).take(room));
+                if end - first > room as i64 || unread.removed.len() >= PAGE_MAX {
+                    return Unread { has_more: true, ..unread };
+                }
+                from = end;
+            }
+        }
+        unread
+    }
+
+    /// With order by key. Removed records are passed once no unread one is before them.
+    pub(crate) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
+        let mut offsets = ordered::free(window, cursor, machine, count + 1);
+        let has_more = offsets.len() > count || window.can_read(extent_of(cursor, machine).next);
+        offsets.truncate(count);
+        Unread { offsets, has_more, ..Unread::of(cursor, machine, 0) }
+    }
+}
+
+impl Cursors {
+    /// The next `count` due and unread offsets, and those of their records that can be handed out.
+    async fn read_unread(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        count: usize,
+        accepted: &[i64],
+        credit: usize,
+    ) -> Result<(Unread, Fetched)> {
+        let now_ms = self.clock().wall_ms();
+        let (unread, due, progress, filter) = handle.named(which, |cursor, machine| {
+            if cursor.pause_at(now_ms).is_some() {
+                return (Unread::default(), BTreeSet::new(), cursor.progress(), Vec::new());
+            }
+            let is_repeatable =
+                |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
+            let due = cursor.due(now_ms, machine.stable_extent()).take(count + PAGE_MAX).filter(is_repeatable);
+            let due: BTreeSet<i64> = due.filter(|offset| accepted.binary_search(offset).is_err()).take(count).collect();
+
+            let new = (count - due.len()).min(credit);
+            let mut unread = match windows.of(which) {
+                Some(window) => Unread::free(window, cursor, machine, new),
+                None => Unread::of(cursor, machine, new),
+            };
+            unread.has_more = (unread.has_more && credit > new) || due.len() == count;
+            unread.offsets.extend(&due);
+            unread.offsets.sort_unstable();
+            unread.offsets.dedup();
+            (unread, due, cursor.progress(), cursor.filter().to_vec())
+        })?;
+        let mut fetched = self.entries(&handle.local, &unread.offsets, PAGE_BYTES).await?;
+        // A pending message has passed the filter of its time.
+        let passes = |entry: &StreamEntry| handle.passes(&filter, entry) || due.contains(&entry.position.offset);
+        fetched.entries.retain(|entry| !progress.passes_over(entry.position) && passes(entry));
+        Ok((unread, fetched))
+    }
+
+    /// Answers at once the takes that would change nothing, and returns the others. The entry acknowledges the
+    /// ascending offsets `accepted` before its takes.
+    pub(crate) async fn plan(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        mut takes: Vec<Waiting>,
+        accepted: &[i64],
+    ) -> Result<Vec<Planned>> {
+        let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
+        let seen = handle.machine(seen)?;
+        self.read_ahead(handle, windows, which, count).await?;
+        let credit = handle.named(which, |cursor, _| cursor.credit_after(accepted))?;
+        let is_dealt = self.share_out(handle, windows, which, &mut takes, accepted, credit)?;
+        // One message beyond the shares shows whether more are left.
+        let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
+        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted, credit).await?;
+        // Compaction or a transaction has left a gap, which may be wide.
+        if fetched.entries.is_empty() && !unread.offsets.is_empty() {
+            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted, credit).await?;
+        }
+
+        let read = unread.offsets.iter().take_while(|offset| fetched.stopped_at.is_none_or(|stop| **offset < stop));
+        let passed =
+            read.filter(|offset| fetched.entries.binary_search_by_key(*offset, |entry| entry.position.offset).is_err());
+        let mut skipped: Vec<(i64, i64)> = passed.map(|offset| (*offset, offset + 1)).chain(unread.removed).collect();
+
+        // A skipped message may free its key.
+        let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
+        let sizes = handle.delivery_sizes(which, &takes, &fetched.entries)?;
+        let mut left = VecDeque::from(fetched.entries);
+        let mut planned = Vec::new();
+        for waiting in takes {
+            let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left, &sizes)).collect();
+            if entries.is_empty()
+                && waiting.share > 0
+                && !left.is_empty()
+                && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
+            {
+                let _gone = waiting.responder.send(Err(PullError::TooLarge.into()));
+                continue;
+            }
+            if !is_dealt {
+                handle.note_undealt(which, &waiting, entries.len());
+            }
+            let is_known =
+                |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
+            let is_idle =
+                entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
+
+            let skipped = joined(std::mem::take(&mut skipped));
+            let has_more = waiting.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
+            let one = Planned { which, waiting, entries, portion: Portion::default(), skipped, seen, has_more };
+            if is_idle {
+                handle.see(which, one.waiting.take.consumer.clone(), self.clock().wall_ms());
+                one.answer_idle();
+            } else {
+                planned.push(one);
+            }
+        }
+        Ok(planned)
+    }
+
+    pub(crate) async fn answer(
+        &self,
+        handle: &Handle,
+        mut planned: Planned,
+        reply: std::result::Result<Reply, StreamRefusal>,
+    ) {
+        handle.note_room(planned.which, &reply);
+        let entries = match reply {
+            Ok(Reply::Claimed(_)) if !planned.portion.messages.is_empty() => Ok(Vec::new()),
+            Ok(Reply::Claimed(taken))
+                if taken.messages.iter().eq(planned.entries.iter().map(|entry| &entry.position)) =>
+            {
+                Ok(std::mem::take(&mut planned.entries))
+            }
+            // A repeated take gets the messages of its first attempt, which fitted into one page.
+            Ok(Reply::Claimed(taken)) => {
+                let offsets: Vec<i64> = taken.messages.iter().map(|message| message.offset).collect();
+                self.entries(&handle.local, &offsets, usize::MAX).await.map(|fetched| fetched.entries)
+            }
+            Ok(Reply::Changed(_) | Reply::Deleted(_)) => Err(CallError::Retry),
+            Err(refusal) => Err(refusal.into()),
+        };
+        let taken =
+            entries.and_then(|entries| Ok(Taken { page: planned.page(entries), acquired: planned.acquired(handle)? }));
+        let _gone = planned.waiting.responder.send(taken);
+    }
+}
+
+/// Takes ranges in any order. They may overlap, since a seek can make a due message unread too.
+pub(crate) fn joined(mut ranges: Vec<(i64, i64)>) -> Ranges {
+    ranges.sort_unstable();
+    ranges.dedup_by(|later, earlier| {
+        let overlaps = later.0 < earlier.1;
+        earlier.1 = if overlaps { earlier.1.max(later.1) } else { earlier.1 };
+        overlaps
+    });
+    Ranges::of(ranges)
+}

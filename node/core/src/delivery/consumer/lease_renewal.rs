@@ -1,0 +1,126 @@
+//! The leases of the messages that one connection has got and not settled. The gateway renews them while a quota keeps
+//! the connection from being read, since the acknowledgements wait in the socket.
+//! Invariant: this is only a hint. A message that is missing here comes again when its lease ends.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::stream::{LeaseVerdict, Leases, Receipt};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::access::{Permit, Read};
+use crate::delivery::{Cursors, Leased, NamedCursor, Page};
+
+/// The most leases that are renewed for one connection.
+const HELD_MAX: usize = 16_384;
+const RENEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// A log without a leader delays the connection, and the renewals in other logs, by at most this time.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct HeldLeases(watch::Sender<State>);
+
+#[derive(Default)]
+struct State {
+    /// By the name that the client's acknowledgements give the cursor, and by offset.
+    held: BTreeMap<(Arc<str>, i64), Held>,
+    renew_at: Option<Instant>,
+}
+
+struct Held {
+    cursor: Arc<Permit<Read, NamedCursor>>,
+    deliveries: u64,
+    is_cumulative: bool,
+    since: Instant,
+    lasts: Duration,
+}
+
+impl State {
+    fn forget_ended(&mut self) {
+        self.held.retain(|_, held| held.since.elapsed() < held.lasts);
+    }
+
+    /// Plans a renewal after a third of a lease that begins now.
+    fn plan(&mut self, lasts: Duration) {
+        let at = Instant::now() + (lasts / 3).max(RENEW_INTERVAL_MIN);
+        self.renew_at = Some(self.renew_at.map_or(at, |planned| planned.min(at)));
+    }
+}
+
+impl HeldLeases {
+    /// Notes what a pull has got from a cursor with these `leases`.
+    pub fn note(&self, name: &str, cursor: &Permit<Read, NamedCursor>, leases: &Leases, page: &Page, leased: &Leased) {
+        let name: Arc<str> = name.into();
+        let cursor = Arc::new(cursor.clone());
+        let is_cumulative = leases.is_cumulative;
+        let since = Instant::now();
+        self.0.send_modify(|state| {
+            if state.held.len() + page.entries.len() > HELD_MAX {
+                state.forget_ended();
+            }
+            for (entry, delivery) in page.entries.iter().zip(&leased.deliveries).take(HELD_MAX - state.held.len()) {
+                let lasts = Duration::from_millis(leases.due_ms(delivery.count, 0).unsigned_abs());
+                let held = Held { cursor: cursor.clone(), deliveries: delivery.count, is_cumulative, since, lasts };
+                state.held.insert((name.clone(), entry.position.offset), held);
+                state.plan(lasts);
+            }
+        });
+    }
+
+    /// Follows the client's own verdicts. A renewal must not undo the delay of a release.
+    pub fn note_receipts(&self, name: &str, receipts: &[Receipt]) {
+        let name: Arc<str> = name.into();
+        self.0.send_modify(|state| {
+            for receipt in receipts {
+                let key = (name.clone(), receipt.offset);
+                let Some(held) = state.held.get_mut(&key) else { continue };
+                match receipt.verdict {
+                    LeaseVerdict::Renew => held.since = Instant::now(),
+                    LeaseVerdict::Accept if held.is_cumulative => {
+                        state.held.extract_if((name.clone(), 0)..=key, |_, _| true).for_each(drop);
+                    }
+                    _ => drop(state.held.remove(&key)),
+                }
+            }
+        });
+    }
+
+    /// Waits until it is time for [`Self::renew`]. Cancel safe.
+    pub async fn due(&self) {
+        let mut changes = self.0.subscribe();
+        loop {
+            let renew_at = changes.borrow_and_update().renew_at;
+            match renew_at {
+                Some(at) if at <= Instant::now() => return,
+                Some(at) => drop(timeout_at(at, changes.changed()).await),
+                None => drop(changes.changed().await),
+            }
+        }
+    }
+
+    /// Begins anew all leases that have not ended.
+    pub async fn renew(&self, cursors: &Cursors) {
+        let mut renewals = BTreeMap::new();
+        self.0.send_modify(|state| {
+            state.forget_ended();
+            for ((name, offset), held) in &mut state.held {
+                held.since = Instant::now();
+                let (_, receipts) = renewals.entry(name.clone()).or_insert_with(|| (held.cursor.clone(), Vec::new()));
+                receipts.push(Receipt { offset: *offset, deliveries: held.deliveries, verdict: LeaseVerdict::Renew });
+            }
+        });
+
+        let calls: Vec<_> =
+            renewals.values().map(|(cursor, receipts)| cursors.settle_leases(cursor, receipts)).collect();
+        let _or_next_time = timeout(RENEW_TIMEOUT, join_all(calls)).await;
+
+        self.0.send_modify(|state| {
+            state.renew_at = None;
+            if let Some(shortest) = state.held.values().map(|held| held.lasts).min() {
+                state.plan(shortest);
+            }
+        });
+    }
+}

@@ -1,0 +1,96 @@
+//! The dead letters of a queue: routed through its dead-letter exchange, with their death in `x-death`.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use model::GroupId;
+use model::controller::topology::Queue;
+use model::cursor::ackset::{AckSet, CursorId};
+use model::limits::DEAD_TARGETS_MAX;
+use tokio::time::sleep;
+
+use super::{BACKOFF, Outbox};
+use crate::access::Permit;
+use crate::delivery::{CURSOR, Cursors, Handle, Message, PublishError, PublishOptions, Topology};
+use crate::message::{Content, Death};
+
+pub(crate) struct OfQueue<'a> {
+    pub(crate) cursors: &'a Cursors,
+    pub(crate) handle: &'a Handle,
+    pub(crate) topology: &'a dyn Topology,
+    /// This round has brought the image up to date.
+    pub(crate) is_current: bool,
+}
+
+impl Outbox for OfQueue<'_> {
+    fn number(&self) -> u32 {
+        CURSOR
+    }
+
+    fn set<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
+        self.handle.cursor(read)
+    }
+
+    async fn targets(&mut self, batch: &Bytes, offset: i64) -> Option<Vec<CursorId>> {
+        let mut targets = self.route(batch, offset);
+        // A stale image may lack a binding that the message needs, so nothing is dropped before it is up to date.
+        if targets.is_empty() && !self.is_current {
+            self.is_current = self.topology.refresh().await;
+            targets = self.is_current.then(|| self.route(batch, offset))?;
+        }
+
+        let further = targets.split_off(targets.len().min(DEAD_TARGETS_MAX));
+        let (with_subjects, others): (Vec<_>, Vec<_>) =
+            further.into_iter().partition(|target| target.kind().has_subjects());
+        self.publish(batch, offset, &with_subjects).await;
+        self.publish(batch, offset, &others).await;
+        Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
+    }
+
+    fn letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
+        let (content, death) = self.dead(batch, offset)?;
+        let rules = self.handle.rules();
+        let exchange = rules.dead_letter_exchange.as_deref().unwrap_or_default();
+        let mut letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
+
+        // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
+        let image = self.cursors.image();
+        let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
+        if queue.is_some_and(|queue| queue.kind().has_subjects()) {
+            letter.key = None;
+        }
+
+        let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
+        Some((letter.to_batch(death.at_ms).ok()?, options))
+    }
+}
+
+impl OfQueue<'_> {
+    fn dead(&self, batch: &Bytes, offset: i64) -> Option<(Content, Death<'_>)> {
+        let queue = &self.handle.queue.name;
+        let reason = self.set(|set| set.exception(offset).dead)??.reason;
+        Some((
+            Content::from_batch(batch, offset, queue)?,
+            Death { queue, reason, at_ms: self.cursors.clock().stamp_ms() },
+        ))
+    }
+
+    fn route(&self, batch: &Bytes, offset: i64) -> Vec<Arc<Queue>> {
+        let Some((content, death)) = self.dead(batch, offset) else { return Vec::new() };
+        self.topology.route_letter(&self.handle.queue, &self.handle.rules(), &death, &content)
+    }
+
+    /// Publishes a dead letter to targets of one kind that the outbox has no room for. A new leader may do so again.
+    async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
+        let Some(first) = targets.first() else { return };
+        let Some((batch, options)) = self.letter(batch, offset, first.partition_group) else { return };
+        let message = Message { batch, options, unconfirmed: true };
+        let sent = targets.iter().map(async |target| {
+            let publish = || self.cursors.publish_to(Permit::node(target.clone()), message.clone());
+            while publish().await.is_err_and(|error| error != PublishError::NotFound) {
+                sleep(BACKOFF.longest()).await;
+            }
+        });
+        join_all(sent).await;
+    }
+}

@@ -1,0 +1,199 @@
+//! Order by key for named cursors: a key is busy while a message of it is owned, or an earlier one is unread.
+//! Invariant: a plan sees every committed command, since the one loop that proposes them also owns the windows. So a
+//! take that finds nothing need only wait for the log's next entry, or for room in the node's budget.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::cursor::ackset::keys::{Status, Wanted, Window};
+use model::partition::{Extent, PartitionMachine};
+use model::stream::{Change, Command, Cursor, CursorRef, DeleteScope, Deletion, Id, Receipt, Take};
+use tokio::time::Instant;
+
+use crate::delivery::dispatch::stream_calls::{Result, extent_of};
+use crate::delivery::key_order::Share;
+use crate::delivery::records::Visible;
+use crate::delivery::{Cursors, Handle};
+use crate::rpc::streams::CallError;
+
+/// A window that no take has used for this long returns its share of the node's budget.
+pub(crate) const UNUSED: Duration = Duration::from_secs(60);
+
+/// The windows of a log's ordered cursors, within one term, each with the time of its last take.
+#[derive(Default)]
+pub(crate) struct Windows(BTreeMap<CursorRef, (Window, Share, Instant)>);
+
+impl Windows {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(crate) fn drop_unused(&mut self) {
+        self.0.retain(|_, (.., used)| used.elapsed() < UNUSED);
+    }
+
+    /// `None` unless the cursor is ordered, and [`Cursors::read_ahead`] has made its window.
+    pub(crate) fn of(&mut self, which: CursorRef) -> Option<&mut Window> {
+        self.0.get_mut(&which).map(|(window, ..)| window)
+    }
+
+    /// Tells operators which windows are full after a turn.
+    pub(crate) fn show(&mut self, handle: &Handle) {
+        for (which, (window, share, _)) in &mut self.0 {
+            let _closed = handle.named(*which, |cursor, machine| {
+                let end = extent_of(cursor, machine).next;
+                // A window lets acknowledged messages go only when it is asked for a free one.
+                if window.is_full(end) {
+                    free(window, cursor, machine, 1);
+                    share.exempt(window, cursor.owned_count());
+                }
+                share.show(window, end);
+            });
+        }
+    }
+
+    /// Notes what a command is about to change. The next plan asks the cursor what has come of it.
+    pub(crate) fn expect(&mut self, handle: &Handle, command: &Command) {
+        match command {
+            Command::Change(which, change) => self.expect_change(handle, *which, change),
+            Command::Remove(positions) => {
+                for (window, ..) in self.0.values_mut() {
+                    positions.iter().for_each(|removed| window.touch(removed.offset, removed.offset + 1));
+                }
+            }
+            Command::Delete(deletion) => self.expect_deletion(handle, deletion),
+            Command::TrimStep(step) => {
+                for (from, to) in step.ranges.within(i64::MAX).unwrap_or_default() {
+                    self.0.values_mut().for_each(|(window, ..)| window.touch(from, to));
+                }
+            }
+            Command::Begin
+            | Command::SetHead { .. }
+            | Command::Trim { .. }
+            | Command::Open { .. }
+            | Command::Keep(_)
+            | Command::Upgrade
+            | Command::Evict(_)
+            | Command::BeginLoad(_)
+            | Command::EndLoad(_)
+            | Command::Deadline(_)
+            | Command::Reader(_) => {}
+        }
+    }
+
+    /// A deleted record may be unread in a window, and a dropped message may be pending without its record.
+    fn expect_deletion(&mut self, handle: &Handle, deletion: &Deletion) {
+        for (which, (window, ..)) in &mut self.0 {
+            touch_pending(window, handle, *which, &deletion.ids);
+            match &deletion.scope {
+                DeleteScope::Records(found) => found.iter().for_each(|one| window.touch(one.offset, one.offset + 1)),
+                DeleteScope::Pending(acknowledging) => touch_pending(window, handle, *acknowledging, &deletion.ids),
+            }
+        }
+    }
+
+    fn expect_change(&mut self, handle: &Handle, which: CursorRef, change: &Change) {
+        let Some(window) = self.of(which) else { return };
+        match change {
+            Change::Accept(ids) => touch_pending(window, handle, which, ids),
+            Change::Claim(claim) if !claim.terms.force => {
+                claim.messages.iter().for_each(|one| window.touch(one.offset, one.offset + 1));
+            }
+            Change::Settle(receipts) => {
+                let is_cumulative = handle.named(which, |cursor, _| cursor.leases().is_some_and(|it| it.is_cumulative));
+                for Receipt { offset, .. } in receipts {
+                    window.touch(if is_cumulative == Ok(false) { *offset } else { 0 }, offset.saturating_add(1));
+                }
+            }
+            Change::Take(Take { skipped, .. }) | Change::Skip(skipped) => {
+                skipped.within(i64::MAX).into_iter().flatten().for_each(|(from, to)| window.touch(from, to));
+            }
+            Change::Acknowledge(acknowledge) => {
+                for range in acknowledge.ranges.iter().filter(|range| range.first <= range.last) {
+                    window.touch(range.first, range.last.saturating_add(1));
+                }
+            }
+            Change::RemoveConsumer(_) | Change::Dismiss(_) => window.touch(0, i64::MAX),
+            // These may bring back messages that the window has passed, or end the order.
+            Change::Claim(_)
+            | Change::Seek(_)
+            | Change::Replace(_)
+            | Change::Revive(_)
+            | Change::GiveBack(_)
+            | Change::Configure(_)
+            | Change::Close => {
+                self.0.remove(&which);
+            }
+            Change::AddConsumer(_) | Change::Letters(_) | Change::Pause(_) | Change::Recall => {}
+            // A change gets these forms only as it is proposed.
+            Change::TakeRanges(_) | Change::AcceptIds(_) | Change::AcceptOffsets(_) => {
+                self.0.remove(&which);
+            }
+        }
+    }
+}
+
+fn touch_pending(window: &mut Window, handle: &Handle, which: CursorRef, ids: &[Id]) {
+    let _closed = handle.named(which, |cursor, _| {
+        ids.iter().filter_map(|id| cursor.owner(*id)).for_each(|owner| window.touch(owner.offset, owner.offset + 1));
+    });
+}
+
+/// Up to `count` offsets that may be handed out, ascending.
+pub(crate) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Vec<i64> {
+    let extent = extent_of(cursor, machine);
+    window.follow(extent.start);
+    window.free(count, 0, |offset| {
+        if cursor.is_owned(offset) {
+            Status::Held
+        } else if cursor.is_unread(offset, extent) && machine.stream().has(offset, extent) {
+            Status::Ready
+        } else {
+            Status::Over
+        }
+    })
+}
+
+fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wanted {
+    let Extent { start, next } = extent_of(cursor, machine);
+    window.wanted(next, |from| {
+        let unread = cursor.unread(Extent { start: start.max(from), next });
+        unread.flat_map(|(from, to)| machine.stream().present(from, to))
+    })
+}
+
+impl Cursors {
+    /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
+    pub(crate) async fn read_ahead(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        count: usize,
+    ) -> Result<()> {
+        let next = handle.named(which, |cursor, machine| {
+            let by = cursor.rules().ordered_by.as_ref()?;
+            let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
+            let new = || (Window::new(owned()), self.key_share(handle, Some(which)), Instant::now());
+            let (window, share, used) = windows.0.entry(which).or_insert_with(new);
+            *used = Instant::now();
+
+            let is_short = free(window, cursor, machine, count).len() < count;
+            // A message that waits for its retry is pending.
+            share.exempt(window, cursor.owned_count());
+            window.allow(share.count(window.size()));
+            let can_read = window.can_read(extent_of(cursor, machine).next);
+            let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
+            share.count(window.size() + wanted.offsets.len());
+            Some((Visible::of(cursor), by.clone(), wanted))
+        })?;
+
+        if let Some(((visible, by, wanted), window)) = next.zip(windows.of(which)) {
+            window.learn(self.read_keys(visible, handle, &by, wanted).await.map_err(|_| CallError::Retry)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! Pages of records with their ids: read on the leader, packed for the way, and unpacked at the gateway.
+//! Bounded by `PAGE_MAX` records, `PAGE_BYTES` of batches, and the budget of an `Unpacker`.
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use model::record::BatchFacts;
+use model::stream::Position;
+use model::subject;
+use wire::kafka::batch::Record;
+
+use super::records::Visible;
+use super::{Cursors, ReadWatermark};
+use crate::log::placed_in;
+use crate::message::ROUTING_KEY;
+use crate::message::unpacker::Unpacker;
+use crate::router::LocalPartition;
+use crate::rpc::streams::{CallError, Packed};
+
+/// The records of one page, and the bytes of its batches unless the first is larger.
+pub(super) const PAGE_MAX: usize = 4_096;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+const _: () = assert!(model::limits::SUBJECT_BYTES_MAX <= wire::nats::LINE_BYTES_MAX);
+
+#[derive(Clone, Debug)]
+pub struct StreamEntry {
+    pub position: Position,
+    pub record: Record,
+    /// The batch that holds the record.
+    pub batch: Bytes,
+}
+
+#[derive(Clone, Debug)]
+pub struct Page {
+    pub entries: Vec<StreamEntry>,
+    /// The offsets of the span that the page has left out. A reader goes on at their start, even if there are none.
+    pub rest: Range<i64>,
+    /// The number of records among them; with compaction or transactions, an upper bound.
+    pub left: u64,
+    /// For [`Cursors::wait`].
+    pub seen: ReadWatermark,
+}
+
+/// The result of reading wanted offsets.
+#[derive(Default)]
+pub(super) struct Fetched {
+    /// Ascending, and without the offsets that have no record.
+    pub(super) entries: Vec<StreamEntry>,
+    /// The first wanted offset that did not fit; `None` if all did.
+    pub(super) stopped_at: Option<i64>,
+}
+
+impl StreamEntry {
+    pub fn subject(&self, stream: &str) -> Cow<'_, str> {
+        subject_of(&self.record, stream)
+    }
+}
+
+/// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
+pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
+    if let Some(key) = record.key.as_deref().and_then(subject::of_key) {
+        return key.into();
+    }
+    let routing_key = record.headers.clone().find(|header| header.key == ROUTING_KEY);
+    let routing_key = routing_key.and_then(|header| Some(subject::of_key(&header.value?)?.to_owned()));
+    routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
+}
+
+impl Cursors {
+    /// Reads the records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    pub(super) async fn entries(
+        &self,
+        local: &LocalPartition,
+        wanted: &[i64],
+        bytes_max: usize,
+    ) -> Result<Fetched, CallError> {
+        let found = self.stored_batches(Visible::Committed, local, wanted, bytes_max).await;
+        let found = found.map_err(|_| CallError::Retry)?;
+        let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
+
+        let mut unpacker = Unpacker::default();
+        let mut records = Vec::with_capacity(found.batches.len());
+        let mut buffer = BytesMut::with_capacity(found.batches.iter().map(|(_, stored)| stored.bytes.len()).sum());
+        for (offsets, stored) in found.batches {
+            if unpacker.is_spent() {
+                stopped_at = offsets.first().copied();
+                break;
+            }
+            let batch = placed_in(&mut buffer, &stored);
+            let time_ms = BatchFacts::read_thinned(&batch).map_or(0, |facts| facts.max_timestamp);
+            for offset in offsets {
+                records.extend(unpacker.record(&batch, *offset).map(|record| (record, time_ms, batch.clone())));
+            }
+        }
+
+        // The ids of records that were trimmed or removed during the read are forgotten.
+        let entries = local.raft().partition(|machine| {
+            let stream = machine.stream();
+            let present = records.into_iter().filter(|(record, ..)| stream.has(record.offset, machine.extent()));
+            let identified = present.map(|(record, time_ms, batch)| {
+                let position = Position { offset: record.offset, id: stream.id_of(record.offset, time_ms) };
+                StreamEntry { position, record, batch }
+            });
+            identified.collect()
+        });
+        Ok(Fetched { entries: entries.ok_or(CallError::Retry)?, stopped_at })
+    }
+}
+
+impl Page {
+    /// Puts the ascending records of a leader's page into the reader's order, and leaves `count` of them.
+    pub(super) fn cut(mut self, count: usize, backwards: bool) -> Self {
+        if backwards {
+            self.entries.reverse();
+        }
+        if let Some(next) = self.entries.get(count).map(|entry| entry.position.offset) {
+            self.rest = if backwards { self.rest.start..next + 1 } else { next..self.rest.end };
+            self.left += self.entries.drain(count..).len() as u64;
+        }
+        self
+    }
+
+    /// The page, and each of its batches once.
+    pub(super) fn pack(self) -> (Packed, Vec<Bytes>) {
+        let mut parts: Vec<Bytes> = Vec::new();
+        let mut records = Vec::with_capacity(self.entries.len());
+        let mut parsed = Vec::with_capacity(self.entries.len());
+        for StreamEntry { position, record, batch } in self.entries {
+            if parts.last().is_none_or(|last| last.as_ptr() != batch.as_ptr()) {
+                parts.push(batch);
+            }
+            records.push((position, parts.len() as u32 - 1));
+            parsed.push(record);
+        }
+        (Packed { records, rest: self.rest, left: self.left, seen: self.seen, parsed }, parts)
+    }
+
+    pub(super) fn unpack(packed: Packed, parts: &[Bytes]) -> Self {
+        let mut unpacker = Unpacker::default();
+        let mut parsed = packed.parsed.into_iter();
+        let entries = packed.records.into_iter().filter_map(|(position, part)| {
+            let batch = parts.get(part as usize)?.clone();
+            let record = parsed.next().or_else(|| unpacker.record(&batch, position.offset))?;
+            Some(StreamEntry { position, record, batch })
+        });
+        Self { entries: entries.collect(), rest: packed.rest, left: packed.left, seen: packed.seen }
+    }
+}

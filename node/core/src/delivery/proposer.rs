@@ -1,0 +1,295 @@
+//! The loop that changes a log's stream and named cursors. Each turn plans the waiting takes, and proposes them with
+//! the waiting commands as one entry. Invariant: one entry is in flight at a time, so each plan sees all earlier ones.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::command::{Payload, Tag};
+use model::level::Level;
+use model::named::Named;
+use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
+use tokio::time::{Instant, sleep};
+
+use super::consumer::leader::plan::Planned;
+use super::consumer::leader::pull::prolongations;
+use super::key_order::windows::{UNUSED, Windows};
+use super::proposals::{Job, TURN_MAX, Waiting};
+use super::share_group::leader::recalls;
+use crate::delivery::served_log::commit;
+use crate::delivery::{Cursors, Handle};
+use crate::peer::clock::TimeOfDay;
+use crate::rpc::streams::CallError;
+
+/// After a turn of this length, a lease may end before its message has left the gateway.
+const STALL_MIN: Duration = Duration::from_millis(200);
+/// A gateway whose answer is lost asks again within this time.
+const STALL_MAX: Duration = Duration::from_secs(5);
+/// How often a turn that waits for the leader's lease looks at it.
+const LEASE_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Cursors {
+    /// Never returns. A job that is dropped tells its caller to ask again.
+    pub(crate) async fn take_turns(self, handle: Arc<Handle>) {
+        let raft = handle.local.raft();
+        let mut status = raft.status();
+        let mut term = 0;
+        let mut stall = Duration::ZERO;
+        let mut windows = Windows::default();
+        let mut has_recalled = false;
+        loop {
+            // A leader without a quorum refuses acknowledgements before they become jobs, so the loop must see that
+            // break by itself, also within one term.
+            let has_holders = has_recalled && handle.machine(recalls).is_ok_and(|commands| !commands.is_empty());
+            let jobs = tokio::select! {
+                biased;
+                jobs = handle.of_named.turns.next() => jobs,
+                Ok(()) = status.changed(), if has_holders || !windows.is_empty() => Vec::new(),
+                () = sleep(UNUSED), if !windows.is_empty() => Vec::new(),
+            };
+            // After a short silence of the quorum, a refused entry would cost all holders their messages.
+            while has_holders && raft.knows_end() && raft.can_propose() && !raft.has_lease() {
+                sleep(LEASE_INTERVAL).await;
+            }
+            windows.drop_unused();
+            let leads = raft.knows_end();
+            let before = std::mem::replace(&mut term, status.borrow().term);
+            if !leads || before != term {
+                windows.clear();
+                has_recalled = false;
+            }
+            if before != term {
+                stall = STALL_MAX;
+            }
+            if leads && !has_recalled {
+                has_recalled = Box::pin(self.recall(&handle)).await;
+            }
+            // An entry may outlast a break, in which locks run out by no fault of their holders.
+            let breaks = status.borrow().breaks;
+            let is_unbroken = || status.borrow().breaks == breaks;
+            // A failure drops the jobs, and their consumers give their messages up.
+            if has_recalled && stall >= STALL_MIN {
+                has_recalled = Box::pin(self.prolong(&handle, stall)).await && is_unbroken();
+            }
+            if has_recalled {
+                let began = Instant::now();
+                has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await && is_unbroken();
+                stall = began.elapsed();
+                windows.show(&handle);
+            }
+        }
+    }
+
+    /// The consumers of share groups do not outlive a leader. Returns whether the recall is committed, or not needed.
+    async fn recall(&self, handle: &Handle) -> bool {
+        let Ok(commands) = handle.machine(recalls) else { return false };
+        commands.is_empty() || self.propose(handle, commands).await.is_some()
+    }
+
+    /// A lease runs from the proposal of its take. So after a stall the gateways get time to send the messages or give
+    /// them back, before those count as failed. Returns whether that is committed.
+    async fn prolong(&self, handle: &Handle, stall: Duration) -> bool {
+        let now_ms = self.clock().wall_ms();
+        // This commit and the waiting turn may be as slow again, and only the turn after them carries a give-back.
+        let delay_ms = (stall * 3).min(STALL_MAX).as_millis() as i64;
+        let commands = handle.machine(|machine| prolongations(machine, now_ms, delay_ms));
+        let Ok(mut commands) = commands else { return false };
+        commands.truncate(TURN_MAX);
+        commands.is_empty() || self.propose(handle, commands).await.is_some()
+    }
+
+    /// Returns false if a recall must follow: consumers give up their messages after an entry that may not be
+    /// committed, and the cursors of a copy have consumers that never were here.
+    async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) -> bool {
+        let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
+        let mut others = Vec::new();
+        let mut responders = Vec::new();
+        for job in jobs {
+            match job {
+                // Nobody would get the messages.
+                Job::Take(_, waiting) if waiting.responder.is_closed() => {}
+                Job::Take(which, waiting) => {
+                    // The gateway waits only for its last attempt, so no earlier one may get the messages.
+                    let of_cursor = takes.entry(which).or_default();
+                    of_cursor.retain(|earlier| earlier.token != waiting.token);
+                    of_cursor.push(waiting);
+                }
+                Job::Run(command, responder) => {
+                    // The locks that a share group's consumer frees are for the takes of the same entry.
+                    let overtakes = matches!(command, Command::Change(_, Change::Acknowledge(_)));
+                    let place = if overtakes { leading_accepts(&others) } else { others.len() };
+                    others.insert(place, command);
+                    responders.insert(place, responder);
+                }
+                Job::Configure(which, changes, responder) => {
+                    let Ok(stored) = handle.named(which, |cursor, _| cursor.rules().clone()) else { continue };
+                    others.push(configure(which, stored, &others, &changes));
+                    responders.push(responder);
+                }
+                Job::Pass(responder) => _ = responder.send(Ok(())),
+            }
+        }
+
+        // Only acknowledgements come before the takes: they make room, and any other command may spoil a plan.
+        let accepts = leading_accepts(&others);
+        let later = others.split_off(accepts);
+        let mut planned: Vec<Planned> = Vec::new();
+        for (which, waiting) in takes {
+            let of_cursor = if handle.named(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
+                Box::pin(self.plan_batches(handle, windows, which, waiting, &others)).await
+            } else {
+                self.plan(handle, windows, which, waiting, &accepted_by(&others, which)).await
+            };
+            planned.extend(of_cursor.unwrap_or_default());
+        }
+        let commands: Vec<Command> =
+            others.into_iter().chain(planned.iter().map(Planned::command)).chain(later).collect();
+        if commands.is_empty() {
+            return true;
+        }
+
+        commands.iter().for_each(|command| windows.expect(handle, command));
+        let needs_maintenance = commands.iter().any(changes_maintenance);
+        let loads = commands.iter().any(|command| matches!(command, Command::EndLoad(_)));
+        let Some(mut replies) = self.propose(handle, commands).await else {
+            windows.clear();
+            return false;
+        };
+        if needs_maintenance {
+            handle.of_named.needs_maintenance.notify_one();
+        }
+
+        let taken: Vec<_> = replies.drain(accepts..accepts + planned.len()).collect();
+        for (responder, reply) in responders.into_iter().zip(replies) {
+            let _gone = responder.send(reply.map_err(CallError::Refused));
+        }
+        for (planned, reply) in planned.into_iter().zip(taken) {
+            self.answer(handle, planned, reply).await;
+        }
+        !loads
+    }
+
+    /// `None` if the commands may not be committed.
+    async fn propose(&self, handle: &Handle, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+        if self.image.borrow().require(Level::V5).is_ok() {
+            commands = commands.into_iter().map(Command::into_ranged).collect();
+        }
+        let upgrades = self.lacks_upgrade(handle);
+        if upgrades {
+            commands.insert(0, Command::Upgrade);
+        }
+
+        match commit(handle.local.raft(), entry_of(commands, self.clock().now())).await {
+            Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
+            outcome => {
+                tracing::debug!(group = handle.local.group().0, ?outcome, "failed to commit stream commands");
+                None
+            }
+        }
+    }
+}
+
+/// How many of the first commands are acknowledgements that spoil no plan.
+fn leading_accepts(commands: &[Command]) -> usize {
+    let accepts = |change: &Change| change.only_accepts() || matches!(change, Change::Acknowledge(_));
+    commands.iter().take_while(|command| matches!(command, Command::Change(_, change) if accepts(change))).count()
+}
+
+fn changes_maintenance(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Open { .. }
+            | Command::EndLoad(_)
+            | Command::Reader(_)
+            | Command::Change(_, Change::Close | Change::Configure(_) | Change::Pause(_) | Change::Replace(_))
+    )
+}
+
+/// The offsets that the receipts of these acknowledgements name for a cursor, ascending.
+fn accepted_by(accepts: &[Command], which: CursorRef) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    for command in accepts {
+        if let Command::Change(of, Change::Settle(receipts)) = command
+            && *of == which
+        {
+            offsets.extend(receipts.iter().map(|receipt| receipt.offset));
+        }
+    }
+    offsets.sort_unstable();
+    offsets.dedup();
+    offsets
+}
+
+/// Apply stamps deliveries and leases with the entry's time, so that is the latest. The leader has planned by the
+/// earliest time which leases are over; what apply judges by itself is moved back to that time here.
+fn entry_of(mut commands: Vec<Command>, now: TimeOfDay) -> Payload {
+    for command in &mut commands {
+        match command {
+            Command::Change(_, Change::Claim(claim)) if claim.terms.min_idle_ms > 0 => {
+                claim.terms.min_idle_ms = claim.terms.min_idle_ms.saturating_add(now.spread_ms());
+            }
+            Command::Change(_, Change::Settle(receipts)) => {
+                let at_once = LeaseVerdict::Release { delay_ms: 0 };
+                for receipt in receipts.iter_mut().filter(|receipt| receipt.verdict == at_once) {
+                    receipt.verdict = LeaseVerdict::Release { delay_ms: -now.spread_ms() };
+                }
+            }
+            _ => {}
+        }
+    }
+    Payload::command(Tag::StreamBatch, now.latest_ms, storage::codec::encode(&Batch(commands)))
+}
+
+/// The command that makes `changes` to the rules which the `earlier` commands of its entry leave.
+fn configure(which: CursorRef, stored: Rules, earlier: &[Command], changes: &[(String, String)]) -> Command {
+    let newer = earlier.iter().rev().find_map(|command| match command {
+        Command::Change(of, Change::Configure(Named(rules))) if *of == which => Some(rules.clone()),
+        _ => None,
+    });
+    let mut rules = newer.unwrap_or(stored);
+    for (name, value) in changes {
+        let _checked_by_the_gateway = rules.set(name, value);
+    }
+    Command::Change(which, Change::Configure(Named(rules)))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::stream::{Claim, Receipt, Terms};
+
+    use super::*;
+
+    #[test]
+    fn leases_begin_at_the_latest_time_and_idle_times_count_to_the_earliest() {
+        let change = |change| Command::Change(CursorRef { number: 1, generation: 9 }, change);
+        let claim = |min_idle_ms| {
+            let terms = Terms { min_idle_ms, ..Terms::default() };
+            change(Change::Claim(Claim { consumer: "c".to_owned(), token: 1, messages: Vec::new(), terms }))
+        };
+        let release = |delay_ms| {
+            let verdict = LeaseVerdict::Release { delay_ms };
+            change(Change::Settle(vec![Receipt { offset: 0, deliveries: 1, verdict }]))
+        };
+
+        let now = TimeOfDay { earliest_ms: 1_000, latest_ms: 8_000 };
+        let expected = Batch(vec![claim(0), claim(7_030), release(-7_000), release(30)]);
+        assert_eq!(
+            entry_of(vec![claim(0), claim(30), release(0), release(30)], now),
+            Payload::command(Tag::StreamBatch, 8_000, storage::codec::encode(&expected))
+        );
+    }
+
+    #[test]
+    fn changes_of_rules_in_one_entry_add_up_for_each_cursor() {
+        let [one, other] = [1, 2].map(|number| CursorRef { number, generation: 9 });
+        let stored = Rules { dead_letter_topic: Some("dead".to_owned()), ..Rules::default() };
+        let mut entry = Vec::new();
+        for (which, name, value) in [(one, "pins", "true"), (other, "delivery.limit", "5"), (one, "ordered.by", "key")]
+        {
+            entry.push(configure(which, stored.clone(), &entry, &[(name.to_owned(), value.to_owned())]));
+        }
+
+        let sets = |which, rules| Command::Change(which, Change::Configure(Named(rules)));
+        assert_eq!(entry[1], sets(other, Rules { delivery_limit: Some(5), ..stored.clone() }));
+        assert_eq!(entry[2], sets(one, Rules { pins: true, ordered_by: "key".parse().ok(), ..stored }));
+    }
+}

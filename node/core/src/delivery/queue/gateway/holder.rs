@@ -1,0 +1,146 @@
+//! The consumers and getters of a queue on this node, with the messages that each holds. Invariant: a settled message
+//! stays held until the leader reports the commit.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use model::cursor::ackset::Verdict;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::delivery::queue::answers::NotAdmitted;
+use crate::delivery::queue::standing::{Place, Standing};
+use crate::delivery::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
+use crate::rpc::queues::{ConsumerRefused, ConsumerState, Hold};
+
+/// A consumer with more unread bytes than this is paused.
+pub(super) const UNREAD_MAX: usize = 4 << 20;
+
+/// A message that a consumer holds.
+pub(super) struct Held {
+    pub(super) failures: u32,
+    /// Identifies the delivery: a message may be redelivered before its last settlement is reported committed.
+    pub(super) serial: u64,
+    pub(super) settled: Option<Verdict>,
+}
+
+impl Held {
+    /// Whether a new leader must hear of this message. One that was requeued without a failure needs no claim.
+    fn is_claimed(&self) -> bool {
+        !matches!(self.settled, Some(Verdict::Release { counted: false, .. }))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Watchers {
+    /// Fires once the consumer has left and all its messages are requeued or settled.
+    pub(super) departed: Option<oneshot::Sender<()>>,
+    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    pub(super) lost: Option<oneshot::Sender<MessagesLost>>,
+}
+
+/// A consumer, or the holder of one get.
+pub(super) struct Consumer {
+    pub(super) credit: u32,
+    priority: i32,
+    pub(super) exclusive: bool,
+    max_rate: Option<u32>,
+    pub(super) gets: bool,
+    pub(super) held: BTreeMap<i64, Held>,
+    pub(super) paused: bool,
+    pub(super) answer_delay: AnswerDelay,
+    pub(super) unread: Arc<AtomicUsize>,
+    pub(super) events: mpsc::UnboundedSender<QueueEvent>,
+    joined: Option<oneshot::Sender<Result<(), ConsumeError>>>,
+    pub(super) watchers: Watchers,
+    pub(super) place: Option<Place>,
+}
+
+impl Consumer {
+    /// `joined` receives whether the leader accepts the consumer.
+    pub(super) fn new(
+        spec: &ConsumerSpec,
+        events: mpsc::UnboundedSender<QueueEvent>,
+        joined: oneshot::Sender<Result<(), ConsumeError>>,
+    ) -> Self {
+        Self {
+            credit: spec.credit.min(CREDIT_MAX),
+            priority: spec.priority,
+            exclusive: spec.exclusive,
+            max_rate: spec.max_rate,
+            gets: false,
+            held: BTreeMap::new(),
+            paused: false,
+            answer_delay: AnswerDelay::None,
+            unread: Arc::default(),
+            events,
+            joined: Some(joined),
+            watchers: Watchers::default(),
+            place: None,
+        }
+    }
+
+    /// The holder of one get.
+    pub(super) fn asking() -> Self {
+        let events = mpsc::unbounded_channel().0;
+        let joined = oneshot::channel().0;
+        Self { gets: true, joined: None, ..Self::new(&ConsumerSpec::default(), events, joined) }
+    }
+
+    pub(super) fn consumer_state(&self, consumer: u64, with_holds: bool) -> ConsumerState {
+        let credit = if self.paused || self.answer_delay == AnswerDelay::Long { 0 } else { self.credit };
+        let Self { priority, exclusive, max_rate, gets, .. } = *self;
+        let holds = if with_holds { holds(&self.held) } else { Vec::new() };
+        ConsumerState { consumer, credit, priority, exclusive, max_rate, gets, holds }
+    }
+
+    /// Whether no leader has admitted the consumer yet.
+    pub(super) fn joins(&self) -> bool {
+        self.joined.is_some()
+    }
+
+    pub(super) fn standing(&self, with_holds: bool) -> Standing {
+        let settles = with_holds && self.held.values().any(|held| held.settled.is_some());
+        Standing { joins: self.joins(), settles, place: self.place, renews: self.answer_delay != AnswerDelay::None }
+    }
+
+    /// Reports the outcome of joining. Only the first call has an effect.
+    pub(super) fn finish_join(&mut self, joined: Result<(), ConsumeError>) {
+        if let Some(responder) = self.joined.take() {
+            let _gone = responder.send(joined);
+        }
+    }
+
+    /// Tells the consumer that the leader of `queue` refuses it, and returns the reason.
+    pub(super) fn refuse(mut self, refused: ConsumerRefused, queue: &str) -> NotAdmitted {
+        let reason = NotAdmitted::of(refused, self.joined.is_none());
+        match reason {
+            NotAdmitted::Exclusive => self.finish_join(Err(ConsumeError::Exclusive)),
+            NotAdmitted::MessagesLost => {
+                let lost = MessagesLost { queue: queue.to_owned() };
+                match self.watchers.lost.take() {
+                    Some(watcher) => drop(watcher.send(lost)),
+                    None => drop(self.events.send(QueueEvent::Cancelled(lost.to_string()))),
+                }
+            }
+        }
+        reason
+    }
+}
+
+/// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a
+/// consumer.
+pub(super) fn departed_state(consumer: u64, holds: Vec<Hold>) -> ConsumerState {
+    ConsumerState { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
+}
+
+/// Packs the claimed messages into ranges.
+pub(super) fn holds(all: &BTreeMap<i64, Held>) -> Vec<Hold> {
+    let mut holds: Vec<Hold> = Vec::new();
+    for (offset, Held { failures, .. }) in all.iter().filter(|(_, held)| held.is_claimed()) {
+        match holds.last_mut() {
+            Some(hold) if (hold.end, hold.failures) == (*offset, *failures) => hold.end += 1,
+            _ => holds.push(Hold { first: *offset, end: *offset + 1, failures: *failures }),
+        }
+    }
+    holds
+}

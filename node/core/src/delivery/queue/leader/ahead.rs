@@ -1,0 +1,139 @@
+//! Reads keys for a queue with order by key, whenever it knows of no free message. A queue without the argument has
+//! nothing here. Invariant: a get is answered with no message only when a further read could not find one.
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use model::cursor::ackset::keys::Read;
+use model::limits::{KEY_READ_MAX, KEY_WINDOW_MIN};
+use tokio::time::sleep;
+
+use super::{AGAIN, Leader, Now};
+use crate::delivery::key_order::Share;
+use crate::delivery::records::Visible;
+
+/// How often a window that the node's budget keeps small looks at the budget again.
+pub(super) const BUDGET_CHECK: Duration = Duration::from_millis(500);
+
+pub(super) struct LookAhead {
+    share: Share,
+    budget: Budget,
+    /// Gives `None` if the log cannot be read.
+    reading: Option<BoxFuture<'static, Option<Read>>>,
+}
+
+/// What a window has heard of the node's budget. Other windows return their shares without telling it.
+#[derive(Default)]
+struct Budget {
+    spare: usize,
+    /// Only a further turn can find out that the window may grow.
+    is_awaited: bool,
+}
+
+impl Budget {
+    /// A turn decides by the budget that the turn before has noted, so room that has just come needs another turn.
+    fn note(&mut self, window_size: usize, spare: usize) {
+        self.is_awaited = window_size >= KEY_WINDOW_MIN && self.spare.min(spare) < KEY_READ_MAX;
+        self.spare = spare;
+    }
+}
+
+/// Waits for the read that is under way. Cancel safe.
+pub(super) async fn was_read(ahead: &mut Option<LookAhead>) -> Option<Read> {
+    match ahead.as_mut().and_then(|ahead| ahead.reading.as_mut()) {
+        Some(reading) => reading.await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Leader {
+    /// Returns whether delivery waits for keys. If so, a read is under way.
+    pub(super) fn look_ahead(&mut self, now: Now) -> bool {
+        if self.deliveries.dispatch().keys().is_none() || self.holds_back() {
+            return false;
+        }
+        let share = || LookAhead {
+            share: self.cursors.key_share(&self.handle, None),
+            budget: Budget::default(),
+            reading: None,
+        };
+        let ahead = self.background.ahead.get_or_insert_with(share);
+        let dispatch = self.deliveries.dispatch();
+        let wanted = self.handle.cursor(|cursor| {
+            ahead.share.exempt(dispatch.keys()?, cursor.due_count());
+            let needs_keys = dispatch.needs_keys(cursor, now.wall);
+            let end = dispatch.end(cursor);
+            let keys = dispatch.keys()?;
+            ahead.share.show(keys, end);
+            needs_keys.then(|| keys.wanted(end, |from| cursor.pinned(from, end)))
+        });
+        let wanted = wanted.flatten();
+        let waits = wanted.is_some();
+        let Some(keys) = dispatch.keys().filter(|_| ahead.reading.is_none()) else { return waits };
+
+        // The budget changes only here, so that a turn which waits for keys also gets to read them.
+        let coming = wanted.as_ref().map_or(0, |wanted| wanted.offsets.len());
+        ahead.budget.note(keys.size(), ahead.share.count(keys.size() + coming));
+        keys.allow(ahead.budget.spare);
+        if let Some((wanted, by)) = wanted.and_then(|wanted| Some((wanted, self.handle.queue.spec.ordered_by()?))) {
+            let cursors = self.cursors.clone();
+            let handle = self.handle.clone();
+            ahead.reading = Some(Box::pin(async move {
+                let read = cursors.read_keys(Visible::Committed, &handle, &by, wanted).await.ok();
+                if read.is_none() {
+                    sleep(AGAIN).await;
+                }
+                read
+            }));
+        }
+        waits
+    }
+
+    pub(super) fn awaits_budget(&self) -> bool {
+        self.background.ahead.as_ref().is_some_and(|ahead| ahead.budget.is_awaited)
+    }
+
+    /// A failed read drops the waiting get, whose gateway asks again.
+    pub(super) fn learn_keys(&mut self, read: Option<Read>) {
+        if let Some(ahead) = &mut self.background.ahead {
+            ahead.reading = None;
+        }
+        match self.deliveries.dispatch().keys().zip(read) {
+            Some((keys, read)) => keys.learn(read),
+            None => self.background.get = None,
+        }
+    }
+
+    /// Starts again with an empty window, and returns the old one's memory to the node. Drops the waiting get.
+    pub(super) fn forget_keys(&mut self) {
+        self.background.get = None;
+        if self.background.ahead.take().is_some() {
+            self.deliveries.dispatch().order_by_key();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::cursor::ackset::keys::Window;
+
+    use super::*;
+
+    #[test]
+    fn the_budget_is_awaited_until_a_turn_may_read_again() {
+        let upto = i64::try_from(KEY_WINDOW_MIN).unwrap();
+        let mut window = Window::default();
+        window.learn(Read { keys: (0..upto).map(|offset| (offset, Some(7))).collect(), upto });
+
+        let mut budget = Budget::default();
+        let turns = [0, KEY_READ_MAX - 1, KEY_READ_MAX, KEY_READ_MAX].map(|spare| {
+            let reads = window.can_read(upto + 1);
+            budget.note(window.size(), spare);
+            window.allow(budget.spare);
+            (reads, budget.is_awaited)
+        });
+        assert_eq!(turns, [(false, true), (false, true), (false, true), (true, false)]);
+
+        budget.note(KEY_WINDOW_MIN - 1, 0);
+        assert!(!budget.is_awaited, "a small window grows without the budget");
+    }
+}

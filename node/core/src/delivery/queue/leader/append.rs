@@ -1,0 +1,353 @@
+//! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues
+//! them for the partition in order. Invariant: a message is refused for the queue's length only while no append is in
+//! flight, and after consumers have taken what they can.
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use model::controller::topology::{LogKind, LogOperation, Overflow};
+use model::cursor::{DeadLetterMeta, MessageMeta, Once};
+use model::limits::CURSOR_BYTES_PUBLISHED;
+use model::machine::AppendError;
+use model::planted::{self, Bug};
+use model::stream::{Position, WantedId};
+use tokio::sync::oneshot;
+
+use super::recent::Recent;
+use super::shown::Length;
+use super::{Command, Handle, recent};
+use crate::base::Error;
+use crate::delivery::Cursors;
+use crate::delivery::queue::answers::MAYBE_APPENDED;
+use crate::message::body_sizes;
+use crate::router::{Committed, Refused};
+use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
+
+/// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
+const DELAYED_TTL_MS_MIN: i64 = 100;
+/// How long a writer that asks for ids is protected from duplicates, unless the queue has a window of its own.
+const DEDUP_MS: i64 = 100_000;
+const FIRST_COPY_UNKNOWN: &str =
+    "the leader changed, and the new leader cannot determine whether the record was stored";
+
+/// A message or a dead letter that is to be appended.
+struct Arrival {
+    options: PublishOptions,
+    batch: Bytes,
+    letter: Option<DeadLetterMeta>,
+    id: Option<WantedId>,
+    /// For a resent record with an id: the lowest offset that its first copy may have.
+    floor: Option<i64>,
+}
+
+/// The length of a queue that refuses messages beyond `max`.
+struct Room {
+    length: Length,
+    max: Length,
+    /// `length` includes appends in flight, which consumers may take at once.
+    is_upper_bound: bool,
+}
+
+impl Room {
+    /// Counts the message in, if it fits.
+    fn admits(&mut self, arrival: &Arrival) -> bool {
+        // A delayed message is not ready.
+        if arrival.options.delay_ms > Some(0) {
+            return true;
+        }
+
+        let mut length = Length { messages: self.length.messages + 1, ..self.length };
+        // A dead letter that is larger than the limit would wait for ever, so it passes when the queue is empty.
+        let is_alone = arrival.letter.is_some() && self.length.messages == 0;
+        if self.max.bytes < u64::MAX {
+            length.bytes += body_sizes(&arrival.batch).iter().map(|(_, bytes)| bytes).sum::<u64>();
+        }
+        if length.exceeds(self.max) && !is_alone {
+            return false;
+        }
+
+        self.length = length;
+        self.is_upper_bound = true;
+        true
+    }
+}
+
+enum Taken {
+    /// A duplicate of a message in the log.
+    Known(Option<Position>),
+    /// It is queued for the partition.
+    Queued {
+        outcome: oneshot::Receiver<Result<Committed, Refused>>,
+        bytes: usize,
+        /// The queue is full: the message is dead-lettered and its publisher is refused.
+        surplus: bool,
+        /// The batch has a mark by which the next leader recognises a duplicate.
+        marked: bool,
+    },
+}
+
+impl Handle {
+    /// The limit of a queue that refuses messages beyond it.
+    fn refuses_beyond(&self) -> Option<Length> {
+        let rules = self.rules();
+        Length::max_of(&rules).filter(|_| rules.overflow != Overflow::DropHead)
+    }
+
+    /// Whether a message that the queue is too full for goes to dead letters.
+    fn dead_letters_overflow(&self, options: &PublishOptions) -> bool {
+        let arguments = self.rules();
+        let may = arguments.overflow == Overflow::RejectPublishDlx && arguments.dead_letter_exchange.is_some();
+        may && !options.is_kept
+    }
+
+    /// Whether a committed message has the same deduplication key. Only apply can tell that message's id.
+    fn knows(&self, arrival: &Arrival, now_ms: i64) -> bool {
+        let key = arrival.options.key.filter(|_| arrival.id.is_none() && self.rules().dedup_ms.is_some());
+        key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
+    }
+
+    /// What the strings' log knows of the resent ones among its arrivals. It forgets the keys of old writes, and a
+    /// second `SET` would undo a later one, or lose against its own first copy.
+    fn resent_strings(&self, arrivals: &VecDeque<Arrival>) -> Option<Arc<Recent>> {
+        if self.queue.kind() != LogKind::RedisStrings || planted::is(Bug::ResendJudgedAnew) {
+            return None;
+        }
+        let resent = arrivals.iter().filter(|arrival| arrival.floor.is_some());
+        let resent: Vec<(&[u8], u128)> = resent.filter_map(|one| Some((&one.batch[..], one.options.key?))).collect();
+        if resent.is_empty() {
+            return None;
+        }
+        self.local.raft().partition(|machine| Arc::new(Recent::of_keys(machine, &resent)))
+    }
+
+    /// An entry names its writer's trim only where the stream's bound asks for it.
+    fn needed_of(&self, id: WantedId) -> WantedId {
+        let uses_spare = || self.local.raft().partition(|machine| machine.stream().uses_spare()) == Some(true);
+        if matches!(id, WantedId::Trimming { .. }) && !uses_spare() { id.without_trim() } else { id }
+    }
+
+    /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may
+    /// come back.
+    fn note(&self, arrival: &Arrival, now_ms: i64) -> MessageMeta {
+        let Arrival { options, letter, id, .. } = *arrival;
+        let arguments = self.rules();
+        let priority = self.queue.spec.priority_max().and_then(|max| Some(options.priority?.min(max)));
+        let delay = options.delay_ms.filter(|delay| *delay > 0);
+        let ttl = arguments.message_ttl_ms.into_iter().chain(options.ttl_ms).min();
+        let ttl = ttl.map(|ttl| if delay.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl });
+        let ttl = ttl.map(|ttl| if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl });
+        let not_before = delay.map(|delay| now_ms.saturating_add(delay));
+        let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
+        let window = options.key.filter(|_| letter.is_none()).and_then(|_| match id {
+            Some(WantedId::NextIf(_)) if planted::is(Bug::ResendJudgedAnew) => None,
+            Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().limits().window_ms),
+            _ => arguments.dedup_ms.or(id.map(|_| DEDUP_MS)),
+        });
+        let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
+        let id = id.map(|id| self.needed_of(id));
+        MessageMeta {
+            ordinal: 0,
+            priority,
+            not_before,
+            expires_at,
+            letter,
+            once,
+            surplus: false,
+            id,
+            transaction: None,
+        }
+    }
+}
+
+impl Cursors {
+    /// Appends messages to the queue that is led here. `floors` has one for each message, or is empty.
+    pub(crate) fn publish_here(
+        &self,
+        handle: Arc<Handle>,
+        options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
+        floors: Vec<Option<i64>>,
+        batches: Vec<Bytes>,
+    ) -> BoxFuture<'static, Vec<Appended>> {
+        let mut floors = floors.into_iter();
+        let arrivals = options.into_iter().zip(batches).map(|((options, id), batch)| {
+            let floor = floors.next().flatten();
+            Arrival { options, batch, letter: None, id, floor }
+        });
+        self.append_all(handle, arrivals.collect())
+    }
+
+    /// Appends dead letters of other queues. A source keeps those that are refused, and sends them again.
+    pub(crate) fn take_letters(
+        &self,
+        handle: Arc<Handle>,
+        letters: &[DeadLetter],
+        batches: Vec<Bytes>,
+    ) -> BoxFuture<'static, Vec<Appended>> {
+        let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
+            let DeadLetter { source, number, lowest, options } = *letter;
+            Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }), id: None, floor: None }
+        });
+        self.append_all(handle, arrivals.collect())
+    }
+
+    fn append_all(&self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
+        if let Some(max) = handle.refuses_beyond() {
+            return Box::pin(self.clone().append_within(handle, arrivals, max));
+        }
+
+        let taken = self.queue_some(&handle, &mut arrivals, None);
+        Box::pin(async move {
+            let outcomes = committed(&handle, taken).await;
+            // The count waits for a turn with these messages, so the publisher's next command sees the limit kept.
+            if Length::max_of(&handle.rules()).is_some() {
+                handle.of_queue.ask(Command::Recount).await;
+            }
+            outcomes
+        })
+    }
+
+    /// Appends in rounds: what surely fits, then what fits once consumers have had their turn.
+    async fn append_within(self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>, max: Length) -> Vec<Appended> {
+        let _alone = handle.of_queue.admitting.lock().await;
+        let count = arrivals.len();
+        let mut outcomes = Vec::with_capacity(count);
+        while !arrivals.is_empty()
+            && !outcomes.contains(&Err(Unpublished::NotHere))
+            && !outcomes.contains(&Err(MAYBE_APPENDED))
+            && let Some(length) = handle.of_queue.length().await
+        {
+            let taken = self.queue_some(&handle, &mut arrivals, Some(Room { length, max, is_upper_bound: false }));
+            outcomes.extend(committed(&handle, taken).await);
+        }
+
+        outcomes.resize(count, Err(Unpublished::NotHere));
+        outcomes
+    }
+
+    /// Queues or refuses the arrivals, up to the first whose fate depends on those before it.
+    fn queue_some(
+        &self,
+        handle: &Handle,
+        arrivals: &mut VecDeque<Arrival>,
+        mut room: Option<Room>,
+    ) -> Vec<Result<Taken, Unpublished>> {
+        let now = self.clock.now();
+        let of_strings = handle.resent_strings(arrivals);
+        let is_strings = of_strings.is_some();
+        let appended = of_strings.unwrap_or_else(|| handle.of_queue.recent());
+        let is_crowded = handle.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
+        let mut outcomes = Vec::with_capacity(arrivals.len());
+        let mut failed: Option<Unpublished> = None;
+        // With a wrong clock, the first copy of a resent record may be among those that looked too old to read.
+        if appended.is_partial() && arrivals.iter().any(|arrival| arrival.id.is_some()) {
+            handle.of_queue.read_tail();
+            failed = Some(Unpublished::NotHere);
+        }
+        let has_own_ids = self.image.borrow().allows(&handle.queue, LogOperation::GovernTopic);
+        if has_own_ids && self.awaits_upgrade(handle) {
+            handle.of_named.needs_maintenance.notify_one();
+            failed = Some(Unpublished::NotHere);
+        }
+
+        while let Some(arrival) = arrivals.pop_front() {
+            let is_judged_anew = planted::is(Bug::ResendJudgedAnew) && matches!(arrival.id, Some(WantedId::NextIf(_)));
+            let resent = appended.find(&arrival.batch).filter(|_| !is_judged_anew);
+            if resent.is_some() || handle.knows(&arrival, now.earliest_ms) {
+                outcomes.push(Ok(Taken::Known(resent)));
+                continue;
+            }
+
+            // Apply recognises a record with a key, within its window. Any other resend fails rather than risk a second
+            // copy.
+            let mut note = handle.note(&arrival, now.latest_ms);
+            let is_left_to_apply = note.once.is_some() && !is_strings;
+            if failed.is_none() && !is_left_to_apply && arrival.floor.is_some_and(|floor| !appended.covers(floor)) {
+                outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
+                continue;
+            }
+
+            let surplus = room.as_mut().is_some_and(|room| !room.admits(&arrival));
+            if surplus && room.as_ref().is_some_and(|room| room.is_upper_bound) {
+                arrivals.push_front(arrival);
+                break;
+            }
+
+            let Arrival { options, batch, letter, .. } = arrival;
+            if surplus {
+                note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };
+            }
+            let is_full = (surplus && !handle.dead_letters_overflow(&options)) || (is_crowded && note.needs_room());
+            let taken = match &failed {
+                Some(error) => Err(error.clone()),
+                None if is_full => Err(Unpublished::Full),
+                None => self.queue_up(handle, batch, note),
+            };
+            // What follows a message that will be sent again must not overtake it.
+            failed = taken.as_ref().err().filter(|error| **error != Unpublished::Full || letter.is_some()).cloned();
+            outcomes.push(taken);
+        }
+        outcomes
+    }
+
+    fn queue_up(&self, handle: &Handle, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
+        if !handle.is_open() {
+            return Err(Unpublished::NotHere);
+        }
+
+        let bytes = batch.len();
+        let surplus = note.surplus;
+        let marked = recent::is_marked(&batch);
+        let note = (note != MessageMeta::default()).then_some(note);
+        match self.0.log.enqueue(&handle.local, vec![batch], note) {
+            Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
+            Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
+            Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),
+            Err(error) => Err(Unpublished::Failed(error.to_string())),
+        }
+    }
+}
+
+/// Waits for the outcome of each message.
+async fn committed(handle: &Handle, all: Vec<Result<Taken, Unpublished>>) -> Vec<Appended> {
+    join_all(all.into_iter().map(|taken| outcome(handle, taken))).await
+}
+
+async fn outcome(handle: &Handle, taken: Result<Taken, Unpublished>) -> Appended {
+    let (outcome, bytes, surplus, marked) = match taken? {
+        Taken::Known(position) => return Ok(position),
+        Taken::Queued { outcome, bytes, surplus, marked } => (outcome, bytes, surplus, marked),
+    };
+    if planted::is(Bug::ConfirmBeforeQuorum) {
+        return Ok(None);
+    }
+
+    let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
+    // Resending is safe: the next leader recognises the mark.
+    if marked && matches!(outcome, Err(Refused::Unknown(_))) {
+        return Err(MAYBE_APPENDED);
+    }
+    let Committed { base_offset: offset, id, .. } = outcome.map_err(unpublished)?;
+    let is_new = offset >= 0;
+    if surplus && is_new {
+        return Err(Unpublished::Full);
+    }
+
+    if is_new {
+        handle.local.traffic().produced_bytes.inc_by(bytes as u64);
+        handle.local.traffic().produced_records.inc();
+    }
+    Ok(id.map(|id| Position { offset, id }))
+}
+
+fn unpublished(refused: Refused) -> Unpublished {
+    match refused {
+        Refused::NotLeader(_) | Refused::Busy => Unpublished::NotHere,
+        Refused::Rejected(AppendError::EarlyLetter) => Unpublished::Early,
+        Refused::Rejected(AppendError::QueueFull) => Unpublished::Full,
+        Refused::Rejected(AppendError::Id(refusal)) => Unpublished::Id(refusal),
+        Refused::Rejected(error) => Unpublished::Failed(error.to_string()),
+        Refused::Unknown(_) => Unpublished::Failed("the queue's leader changed during the append".to_owned()),
+        Refused::Stopped(why) => Unpublished::Failed(why),
+    }
+}

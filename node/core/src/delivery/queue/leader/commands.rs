@@ -1,0 +1,153 @@
+//! Carries out the commands that reach a queue's leader through its handle. A command that changes the cursor is only
+//! noted here, and answered after its commit. Never waits.
+use model::NodeId;
+use model::cursor::ackset::Verdict;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::deliveries::Phase;
+use super::length::Question;
+use super::pending::Change;
+use super::{Command, Leader, Now, ReplySender, Synced, push};
+use crate::delivery::queue::answers::NotAdmitted;
+use crate::delivery::queue::handle::COMMANDS_MAX;
+use crate::rpc::queues::{Response, Settled};
+
+impl Leader {
+    /// Handles `first` and the commands queued behind it.
+    pub(super) fn take_batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) {
+        self.take(first);
+        for _ in 0..COMMANDS_MAX {
+            if self.has_waiting_get() {
+                return;
+            }
+            let Ok(next) = commands.try_recv() else { return };
+            self.take(next);
+        }
+    }
+
+    pub(super) fn has_waiting_get(&self) -> bool {
+        self.background.get.is_some()
+    }
+
+    /// Handles the waiting get again, after a read that may have found a message for it.
+    pub(super) fn resume_get(&mut self, commands: &mut mpsc::Receiver<Command>) {
+        if let Some(get) = self.background.get.take() {
+            self.take_batch(get, commands);
+        }
+    }
+
+    fn take(&mut self, command: Command) {
+        if !self.leads || !self.is_open() {
+            return command.refuse();
+        }
+
+        let now = self.now();
+        let handle = self.handle.clone();
+        let deadline = self.deadline(now);
+        let is_own =
+            matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_) | Command::ReadTail);
+        if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. }) {
+            self.timers.used = Instant::now();
+        }
+        // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
+        if matches!(command, Command::Get { .. } | Command::Purge(_)) {
+            if self.holds_back() {
+                return command.refuse();
+            }
+            self.keep_rules(now, false);
+        }
+
+        match command {
+            Command::SyncConsumers { synced, admitted, responder } => {
+                let response = self.sync_consumers(&synced, deadline);
+                let _gone = admitted.send(self.deliveries.places(&synced));
+                self.answer_consumers(responder, response);
+            }
+            Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
+            Command::Get { .. } if self.look_ahead(now) => self.background.get = Some(command),
+            Command::Get { from, attachment, consumer, awaited, responder } => {
+                let deliveries = &mut self.deliveries;
+                let got = handle.stable_cursor(|cursor, last_stable| {
+                    let got = deliveries.get(cursor, from, attachment, consumer, now, deadline)?;
+                    let ready = || deliveries.ready_below(cursor, last_stable, now.wall);
+                    Some((got.map(|outgoing| (push::item(&outgoing, 0), ready())), awaited.unwrap_or(last_stable)))
+                });
+                match got.flatten() {
+                    Some((None, end)) if self.background.checked.is_short_of(end) => {
+                        let awaited = Some(end);
+                        self.background.get = Some(Command::Get { from, attachment, consumer, awaited, responder });
+                    }
+                    got => drop(responder.send(got.map_or(Response::NotHere, |(got, _)| Response::Got(got)))),
+                }
+            }
+            Command::ReadTail => self.read_tail(),
+            Command::Missing(offsets) => {
+                for offset in offsets {
+                    self.pending.settle(offset, Verdict::Accept);
+                }
+            }
+            Command::Purge(responder) => self.pending.change(Change::Purge, responder),
+            Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
+            Command::Renew(responder) => self.ask(Question::Renew(responder)),
+            Command::Length(responder) => self.ask(Question::Length(responder)),
+            Command::Peek { from, count, responder } => {
+                let peeked = handle.stable_cursor(|cursor, end| self.deliveries.peek(cursor, from..end, count, now));
+                let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
+            }
+            Command::View { from, count, responder } => {
+                handle.stable_cursor(|cursor, end| {
+                    drop(responder.send(self.deliveries.view(cursor, from..end, count, now)))
+                });
+            }
+            Command::Seek { to, responder } => {
+                let to = handle.stable_cursor(|_, last_stable| to.min(last_stable)).unwrap_or(to);
+                self.pending.change(Change::Seek(to), responder);
+            }
+        }
+    }
+
+    fn ask(&mut self, question: Question) {
+        let end = self.handle.cursor(|cursor| cursor.state().next).unwrap_or_default();
+        self.counting.questions.push((end, question));
+    }
+
+    fn sync_consumers(&mut self, synced: &Synced, deadline: i64) -> Response {
+        let from = synced.from;
+        let phase = if self.discovery.awaits_other_than(from) {
+            Phase::Discovering
+        } else if self.discovery.is_over() {
+            Phase::Settled
+        } else {
+            Phase::LastReport
+        };
+
+        let outcome = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, synced, phase, deadline));
+        self.deliveries.set_boot(from, self.cursors.router.hears(from));
+        let Some(Ok(refused)) = outcome else { return Response::NotHere };
+
+        if synced.all {
+            self.discovery.synced(from);
+        }
+        NotAdmitted::response(refused)
+    }
+
+    fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, responder: ReplySender) {
+        let deliveries = &mut self.deliveries;
+        let pending = &mut self.pending;
+        let handle = &self.handle;
+        handle.cursor(|cursor| {
+            for one in settled {
+                if let Some(verdict) = deliveries.settle(cursor, from, one, now) {
+                    pending.settle(one.offset, verdict);
+                }
+            }
+        });
+
+        // A resent settlement may already be pending or in flight; its reply waits for that commit.
+        match &mut self.in_flight {
+            Some(in_flight) if self.pending.settlements() == 0 => in_flight.reply_when_committed(responder),
+            _ => self.pending.reply_when_committed(responder),
+        }
+    }
+}

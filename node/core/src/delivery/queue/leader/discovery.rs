@@ -1,0 +1,165 @@
+//! A new leader asks every live node which messages its consumers still hold. An idle node says so; the others sync
+//! their consumers. A node has `GRACE` to answer, counted from when it resumes if it is paused. Nodes whose process has
+//! ended are not waited for.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use model::{GroupId, NodeId};
+use tokio::time::Instant;
+
+use crate::delivery::Cursors;
+use crate::delivery::queue::answers::GatewayState;
+use crate::router::{Liveness, Router};
+
+/// How long gateways have to claim their consumers' messages.
+const GRACE: Duration = Duration::from_secs(1);
+/// How often the silent nodes are checked for an end or a restart.
+const SILENT_CHECK: Duration = Duration::from_millis(50);
+
+pub(super) struct ConsumerDiscovery {
+    until: Instant,
+    /// Nodes that have not reported yet, with their boot id when they were asked.
+    silent: BTreeMap<NodeId, Option<u64>>,
+    /// Each yields its node if that node has no consumers.
+    answers: FuturesUnordered<BoxFuture<'static, Option<NodeId>>>,
+}
+
+impl ConsumerDiscovery {
+    /// A discovery that is already complete.
+    pub(super) fn over() -> Self {
+        Self { until: Instant::now(), silent: BTreeMap::new(), answers: FuturesUnordered::new() }
+    }
+
+    /// Asks all nodes that may be alive, including those not heard from since this node started.
+    pub(super) fn start(cursors: &Cursors, group: GroupId) -> Self {
+        let image = cursors.image();
+        let router = &cursors.router;
+        let may_live = |node: &NodeId| !matches!(router.liveness(*node), Liveness::Missing | Liveness::Ended);
+        let asked = image.nodes.keys().copied().filter(may_live);
+        let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
+
+        let answers = FuturesUnordered::new();
+        for &node in silent.keys() {
+            let state = cursors.ask_gateway(node, group);
+            answers.push(state.map(move |state| (state == Some(GatewayState::Idle)).then_some(node)).boxed());
+        }
+        Self { until: Instant::now() + GRACE, silent, answers }
+    }
+
+    /// Waits for the next answer; `None` if there is none to come.
+    pub(super) async fn answered(&mut self) -> Option<()> {
+        if let Some(idle) = self.answers.next().await? {
+            self.synced(idle);
+        }
+        Some(())
+    }
+
+    /// Starts the gateways' time anew, since a closed queue has refused their reports.
+    pub(super) fn prolong(&mut self) {
+        self.until = Instant::now() + GRACE;
+    }
+
+    /// All consumers of this node are known.
+    pub(super) fn synced(&mut self, node: NodeId) {
+        self.silent.remove(&node);
+    }
+
+    /// Stops waiting for ended or restarted nodes.
+    /// At the deadline it returns the silent nodes, which may hold messages.
+    pub(super) fn overdue(&mut self, router: &Router) -> BTreeSet<NodeId> {
+        let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
+        self.silent.retain(|node, asked| router.liveness(*node) != Liveness::Ended && !has_restarted(*node, *asked));
+        if self.silent.keys().any(|node| router.liveness(*node) == Liveness::Paused) {
+            self.until = Instant::now() + GRACE;
+        }
+        if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
+    }
+
+    /// Whether a node that is alive has yet to report, which takes it milliseconds.
+    pub(super) fn awaits_living(&self, router: &Router) -> bool {
+        !self.is_over() && self.silent.keys().any(|node| router.is_alive(*node))
+    }
+
+    /// Whether a node other than `node` has yet to report.
+    pub(super) fn awaits_other_than(&self, node: NodeId) -> bool {
+        !self.is_over() && self.silent.keys().any(|silent| *silent != node)
+    }
+
+    pub(super) fn next_check(&self) -> Instant {
+        self.until.min(Instant::now() + SILENT_CHECK)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.silent.is_empty() || Instant::now() >= self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::PeerState;
+
+    #[tokio::test(start_paused = true)]
+    async fn discovery_ends_when_all_nodes_are_known_or_the_grace_period_is_over() {
+        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
+        let idle = |node: NodeId| -> BoxFuture<'static, Option<NodeId>> { Box::pin(async move { Some(node) }) };
+        let answers = [idle(nodes[1]), Box::pin(async { None })].into_iter().collect();
+        let mut discovery =
+            ConsumerDiscovery { until: Instant::now() + GRACE, silent: nodes.map(|node| (node, None)).into(), answers };
+        while discovery.answered().await.is_some() {}
+        assert!(discovery.silent.keys().eq([&nodes[0], &nodes[2]]));
+        discovery.synced(nodes[0]);
+        assert!(!discovery.is_over());
+        let mut known = ConsumerDiscovery {
+            until: discovery.until,
+            silent: discovery.silent.clone(),
+            answers: FuturesUnordered::new(),
+        };
+        known.synced(nodes[2]);
+        assert!(known.is_over());
+        tokio::time::advance(GRACE).await;
+        assert!(discovery.is_over());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_stands_still_has_time_to_go_on_and_a_dead_one_has_not() {
+        let dead_after = Duration::from_millis(500);
+        let still = NodeId(2);
+        let dead = NodeId(3);
+        let router = Router::new(NodeId(1), dead_after);
+        let beat = |node| router.heard(node, PeerState { boot: 7, ..PeerState::default() }, None);
+        beat(still);
+        beat(dead);
+        tokio::time::advance(dead_after).await;
+        let asked = [(still, Some(7)), (dead, Some(7))];
+        let start = || ConsumerDiscovery {
+            until: Instant::now() + GRACE,
+            silent: asked.into(),
+            answers: FuturesUnordered::new(),
+        };
+        let mut discovery = start();
+        router.refused(dead, Instant::now());
+        tokio::time::advance(2 * GRACE).await;
+        assert!(discovery.overdue(&router).is_empty() && !discovery.is_over());
+        assert!(discovery.silent.keys().eq([&still]));
+        beat(still);
+        assert!(
+            discovery.overdue(&router).is_empty() && !discovery.is_over(),
+            "it is about to say what its consumers hold"
+        );
+        tokio::time::advance(GRACE).await;
+        beat(still);
+        assert_eq!(discovery.overdue(&router), BTreeSet::from([still]));
+        let mut discovery = start();
+        router.heard(still, PeerState { boot: 8, ..PeerState::default() }, None);
+        assert!(discovery.overdue(&router).is_empty() && discovery.is_over(), "a restarted node holds no messages");
+        let mut discovery = start();
+        beat(still);
+        tokio::time::advance(5 * GRACE).await;
+        discovery.overdue(&router);
+        assert!(discovery.is_over(), "the node is gone");
+    }
+}

@@ -1,0 +1,77 @@
+//! When a queue's leader sends its dead letters, and forgets the deleted sources of those that it has taken.
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use model::cursor::CursorCommand;
+use tokio::time::Instant;
+
+use super::{CURSOR, Leader, TURN_MAX};
+use crate::delivery::dead_letters::{OfQueue, Round};
+
+/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
+/// arrive first.
+const FORGET: Duration = Duration::from_secs(60);
+
+impl Leader {
+    /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
+    pub(super) fn may_send_letters(&self) -> bool {
+        let idle = self.background.letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
+        idle && self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
+    }
+
+    pub(super) fn send_letters(&mut self) {
+        if self.timers.letters_at <= Instant::now() && self.may_send_letters() {
+            let cursors = self.cursors.clone();
+            let topology = self.topology.clone();
+            let handle = self.handle.clone();
+            self.background.letters = Some(Box::pin(async move {
+                let outbox = OfQueue { cursors: &cursors, handle: &handle, topology: &*topology, is_current: false };
+                cursors.round(&handle, outbox).await
+            }));
+        }
+    }
+
+    pub(super) fn letters_sent(&mut self, round: Round) {
+        self.background.letters = None;
+        if round.failed {
+            self.timers.letters_at = Instant::now() + self.timers.letters_pauses.take();
+        } else {
+            self.timers.letters_pauses.reset();
+        }
+
+        for command in round.commands {
+            self.pending.add(CursorCommand::Run { cursor: CURSOR, command });
+        }
+    }
+
+    /// Forgets deleted sources of dead letters. That is safe because group ids are never reused.
+    pub(super) fn forget_sources(&mut self) {
+        if self.timers.sources_checked.elapsed() < FORGET {
+            return;
+        }
+        self.timers.sources_checked = Instant::now();
+
+        let image = self.cursors.image();
+        let raft = self.handle.local.raft();
+        let sources = raft.partition(|machine| Vec::from_iter(machine.inbox().sources().map(|(source, _)| source)));
+        let mut gone = Vec::new();
+        for source in sources.unwrap_or_default() {
+            let is_missing = source.group < image.next_group && image.partition_of_group(source.group).is_none();
+            if self.handle.is_missing_for(FORGET, source, is_missing) {
+                gone.push(source);
+            }
+        }
+
+        for source in gone.into_iter().take(TURN_MAX) {
+            self.pending.add(CursorCommand::ForgetSource(source));
+        }
+    }
+}
+
+/// Waits for the round that is under way.
+pub(super) async fn ended(round: &mut Option<BoxFuture<'static, Round>>) -> Round {
+    match round {
+        Some(round) => round.await,
+        None => std::future::pending().await,
+    }
+}

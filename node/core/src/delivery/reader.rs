@@ -1,0 +1,3 @@
+//! Consumers that acknowledge nothing.
+pub(crate) mod gateway;
+pub(crate) mod leader;

@@ -1,0 +1,214 @@
+//! The gateway's side of readers, whose deliveries cost no commit. For each log whose readers its clients use, a node
+//! has one wait at the leader, and one stream of notes. Invariant: a note names only messages that were sent.
+pub(crate) mod watchers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::GroupId;
+use model::level::Level;
+use model::named::Named;
+use model::stream::{Delivered, ReaderRef, Rules};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::access::{Permit, Read};
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::stream::gateway::{StreamError, unexpected};
+use crate::delivery::{ByteLimit, Cursors, Delivery, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
+use crate::rpc::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
+use watchers::{KnownReader, Watcher, Watchers};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The logs whose readers this node's clients use.
+#[derive(Default)]
+pub(crate) struct WatchedLogs(Mutex<BTreeMap<GroupId, Arc<WatchedLog>>>);
+
+#[derive(Default)]
+struct WatchedLog {
+    watchers: Mutex<Watchers>,
+    has_untold: Notify,
+}
+
+/// A client's use of a reader. The leader hears of its end.
+struct Use {
+    log: Arc<WatchedLog>,
+    watcher: Arc<Watcher>,
+}
+
+/// A reader's page on its way to a client. The next pull gets the messages that are not noted as sent.
+#[must_use]
+pub struct ReaderPull {
+    used: Use,
+    token: u64,
+    /// The sequence after which the reader has nothing left, if its page ends the log.
+    drained_at: Option<u64>,
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl WatchedLogs {
+    pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
+        self.0.lock().get(&cursor.stream.group()).map_or(0, |log| log.watchers.lock().waiting(&cursor.name))
+    }
+
+    /// Returns false once the log has no reader left, and is forgotten.
+    fn sweep(&self, group: GroupId, log: &WatchedLog) -> bool {
+        log.watchers.lock().sweep();
+        let mut all = self.0.lock();
+        let is_empty = log.watchers.lock().is_empty();
+        if is_empty {
+            all.remove(&group);
+        }
+        !is_empty
+    }
+}
+
+impl WatchedLog {
+    fn tell(&self, which: &ReaderRef) {
+        self.watchers.lock().untold.insert(which.clone());
+        self.has_untold.notify_one();
+    }
+}
+
+impl Drop for Use {
+    fn drop(&mut self) {
+        self.log.tell(&self.watcher.known.which);
+    }
+}
+
+impl ReaderPull {
+    pub fn note_sent(&self, offset: i64, delivery: Delivery) {
+        self.used.watcher.progress.lock().sent = Delivered { sequence: delivery.sequence, next: offset + 1 };
+    }
+}
+
+impl Drop for ReaderPull {
+    fn drop(&mut self) {
+        let mut progress = self.used.watcher.progress.lock();
+        progress.token = self.token;
+        let has_more = self.drained_at.is_none_or(|last| progress.sent.sequence < last);
+        drop(progress);
+        if has_more {
+            self.used.watcher.wake();
+        }
+    }
+}
+
+impl Cursors {
+    pub fn allows_readers(&self) -> bool {
+        self.image.borrow().require(Level::V5).is_ok()
+    }
+
+    /// Creates a reader, unless a cursor or a reader of its name exists. It gets the records from the offset `from` on,
+    /// but below `lasts_below` only the last of each subject.
+    pub async fn open_reader(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        from: i64,
+        lasts_below: i64,
+        rules: Rules,
+    ) -> Result<(), StreamError> {
+        self.image.borrow().require(Level::V5)?;
+        let name = cursor.name.clone();
+        let open = ReaderCall::Open { name, token: rand::random(), from, lasts_below, rules: Named(rules) };
+        self.change(&cursor.stream, Call::Reader(open)).await.map(drop)
+    }
+
+    /// The reader's next messages. The page may be empty though more is left.
+    pub async fn pull_reader(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        reader: &KnownReader,
+        take: TakeRequest,
+        fit: ByteLimit,
+    ) -> Result<(Page, Leased, ReaderPull), StreamError> {
+        let used = self.use_reader(&cursor.stream, reader);
+        let turn = used.watcher.turn.clone().lock_owned().await;
+        let mut pull = ReaderPull { used, token: rand::random(), drained_at: None, _turn: turn };
+
+        pull.used.watcher.has_news.send_replace(false);
+        let note = ReaderNote { token: pull.token, ..pull.used.watcher.note() };
+        match self.call(&cursor.stream, Call::Reader(ReaderCall::Pull { note, take, fit })).await? {
+            (Outcome::Pulled(packed, leased), parts) => {
+                if packed.left == 0 {
+                    pull.drained_at = Some(leased.deliveries.last().map_or(0, |last| last.sequence));
+                }
+                Ok((Page::unpack(packed, &parts), leased, pull))
+            }
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    /// Waits until a pull may find more than the last one, or that the reader has ended. Cancel safe.
+    pub async fn wait_reader(&self, cursor: &Permit<Read, NamedCursor>, reader: &KnownReader) {
+        let used = self.use_reader(&cursor.stream, reader);
+        let mut has_news = used.watcher.has_news.subscribe();
+        used.log.tell(&reader.which);
+        let _the_watcher_has_the_sender = has_news.wait_for(|has_news| *has_news).await.is_ok();
+    }
+
+    fn use_reader(&self, stream: &StreamHandle, reader: &KnownReader) -> Use {
+        let mut all = self.0.watched.0.lock();
+        let log = all.entry(stream.group()).or_insert_with(|| {
+            let log = Arc::new(WatchedLog::default());
+            self.work("readers of a log", self.clone().watch_log(stream.clone(), log.clone()));
+            log
+        });
+        let watcher = log.watchers.lock().enter(reader);
+        Use { log: log.clone(), watcher }
+    }
+
+    async fn watch_log(self, stream: StreamHandle, log: Arc<WatchedLog>) {
+        tokio::select! {
+            biased;
+            () = Box::pin(self.send_notes(&stream, &log)) => {}
+            () = Box::pin(self.follow_news(&stream, &log)) => {}
+        }
+    }
+
+    /// Returns once no reader is left.
+    async fn send_notes(&self, stream: &StreamHandle, log: &WatchedLog) {
+        let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
+        loop {
+            let _or_time_to_sweep = timeout_at(sweep_at, log.has_untold.notified()).await;
+            if Instant::now() >= sweep_at {
+                if !self.0.watched.sweep(stream.group(), log) {
+                    return;
+                }
+                sweep_at = Instant::now() + SWEEP_INTERVAL;
+            }
+
+            let notes = log.watchers.lock().take_notes();
+            for some in notes.chunks(PAGE_MAX) {
+                let _or_with_the_next_pull = self.call(stream, Call::Reader(ReaderCall::Note(some.to_vec()))).await;
+            }
+        }
+    }
+
+    /// Never returns.
+    async fn follow_news(&self, stream: &StreamHandle, log: &WatchedLog) {
+        let mut seen: Option<ReadersMark> = None;
+        loop {
+            let with_subjects = log.watchers.lock().has_filters();
+            match self.call(stream, Call::Reader(ReaderCall::Wait { seen, with_subjects })).await {
+                Ok((Outcome::News(news), _)) => {
+                    let mut watchers = log.watchers.lock();
+                    if seen.replace(news.seen).is_some_and(|before| before.epoch != news.seen.epoch) {
+                        watchers.retell_all();
+                        log.has_untold.notify_one();
+                    }
+                    watchers.wake(&news);
+                }
+                Err(StreamError::Unavailable(_)) => {}
+                // Each pull then learns what is wrong.
+                _ => {
+                    log.watchers.lock().wake_all();
+                    sleep(SWEEP_INTERVAL).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,434 @@
+//! The one report of named cursors, from which lists, pages and metrics are made. Each node answers for the logs that
+//! it leads. Only reads, so a sleeping log stays asleep. Never guesses: without a leader the figures are unknown.
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use model::controller::security::Operation;
+use model::controller::{Image, Topic};
+use model::level::Level;
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, Leases, NamedCursorView, Position, ReaderRef, Usage};
+use model::{GroupId, TopicId};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use crate::access::Caller;
+use crate::base::{AskError, Gathered};
+use crate::delivery::dispatch::stream_calls::extent_of;
+use crate::delivery::{Cursors, NamedCursor, StreamHandle};
+use crate::peer::refusal::RemoteError;
+use crate::router::LocalPartition;
+use crate::rpc::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
+use crate::rpc::requests::NamedCursors;
+
+/// How long one report reads times from logs. The next report goes on, since times are remembered.
+const READING: Duration = Duration::from_secs(1);
+/// How long one report compares messages with filters. The next report goes on, since counts are remembered.
+const FILTERING: Duration = Duration::from_millis(250);
+/// The search for a queue's oldest message passes each delayed one. With more of those, its age is unknown.
+const DELAYED_MAX: u64 = 20_000;
+/// The bytes of one node's answer, of which 50,000 cursors with short names take half. Further logs are left out.
+const ANSWER_BYTES_MAX: usize = 96 << 20;
+/// The JSON of a cursor without its texts, and the most that a byte of a text becomes.
+const CURSOR_BYTES: usize = 800;
+const ESCAPED_BYTES: usize = 6;
+
+/// The times of the cursors' oldest messages, by log and offset, in ms since 1970.
+pub(crate) type Times = BTreeMap<(GroupId, i64), i64>;
+
+/// A named cursor, such as a Redis consumer group or a JetStream consumer.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct NamedCursorReport {
+    /// The name of the stream or queue. For a plain topic, the name of the topic.
+    pub stream: String,
+    /// The virtual host of the stream or queue; `/` for a plain topic.
+    pub vhost: String,
+    /// The name of the topic.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: i32,
+    /// The name of the cursor.
+    pub name: String,
+    /// The cursor's settings (rules) that have a value.
+    pub rules: BTreeMap<String, String>,
+    /// The cursor's statistics; null if the partition's leader does not respond or has no quorum.
+    pub figures: Option<CursorFigures>,
+    /// Whether unacknowledged messages are redelivered automatically, as for a JetStream consumer.
+    #[serde(default)]
+    pub leases: bool,
+    /// Whether the cursor is deleted when its client leaves, as for a watcher of a bucket.
+    #[serde(default)]
+    pub ephemeral: bool,
+    /// Whether the cursor tracks one partition for the Kafka share group of the same name.
+    #[serde(default)]
+    pub share: bool,
+    #[serde(skip)]
+    pub deliveries: Option<CursorDeliveries>,
+}
+
+/// What the leaders of some logs report.
+#[derive(Default)]
+pub struct LogReports {
+    pub cursors: Vec<NamedCursorReport>,
+    /// How long the oldest message of each queue has waited, in seconds, where that is known.
+    pub queue_lags: BTreeMap<GroupId, f64>,
+    /// What each stream holds that counts its bytes.
+    pub usages: BTreeMap<GroupId, Usage>,
+    /// Present if cursors may be missing, and says why.
+    pub lacks: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReportDepth {
+    /// Only a filter makes the report read a log. Ages are unknown, and so are the figures of ephemeral cursors.
+    Counts,
+    Ages,
+}
+
+/// What one report may still read, and the times that it has used.
+struct Reading {
+    times_until: Instant,
+    filtering_left: Duration,
+    times: Times,
+}
+
+impl Cursors {
+    /// The cursors that the caller may see, of one topic or of all; by topic, partition and name.
+    pub async fn gather_cursors(&self, caller: &Caller, only: Option<&Topic>) -> Gathered<NamedCursorReport> {
+        let LogReports { cursors, lacks, .. } = self.gather_reports(caller, only).await;
+        Gathered { rows: cursors, lacks }
+    }
+
+    /// Like [`Self::gather_cursors`], with the lags of the queues.
+    pub(crate) async fn gather_reports(&self, caller: &Caller, only: Option<&Topic>) -> LogReports {
+        let image = self.image();
+        // No cursor exists yet, and nodes of an older build would count as silent.
+        if image.require(Level::V4).is_err() {
+            return LogReports::default();
+        }
+        let of = Selection { topic: only.map(|topic| topic.id), ..Selection::default() };
+        let answers = self.ask_all(NamedCursors { of: of.clone() }).await;
+        let answers: Vec<LedLog> = answers.into_iter().flatten().collect();
+        let queue_lags = queue_lags(&answers);
+        let usages = usages(&answers);
+        let mut led: BTreeMap<GroupId, _> = answers.into_iter().map(|led| (led.log, led.cursors)).collect();
+
+        let topics = image.visible_topics().filter(|it| !it.is_internal() && of.topic.is_none_or(|id| id == it.id));
+        let logs: Vec<GroupId> = topics.flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
+        let may_see = |cursor: &NamedCursor| self.0.cluster.access().may(caller, Operation::Describe, cursor);
+        let mut rows = Vec::new();
+        let mut silent = 0;
+        for &log in &logs {
+            let cursors = led.remove(&log).unwrap_or_else(|| {
+                silent += 1;
+                self.names_here(log)
+            });
+            rows.extend(reports(&image, log, cursors, may_see));
+        }
+
+        let lacks = format!("cursors may be missing: no leader responded for {silent} of {} partitions", logs.len());
+        LogReports { cursors: rows, queue_lags, usages, lacks: (silent > 0).then_some(lacks) }
+    }
+
+    /// One cursor, if it exists. Only its leader is asked.
+    pub(crate) async fn report(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorReport>, AskError> {
+        let log = cursor.stream.group();
+        let topic = Some(cursor.stream.queue().topic);
+        let of = Selection { topic, name: Some(cursor.name.clone()), ..Selection::default() };
+        let answer = self.ask_leader(log, NamedCursors { of }).await?;
+        let led = answer.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
+        Ok(reports(&self.image(), log, led.cursors, |_| true).pop())
+    }
+
+    /// Of the logs that this node leads, so that each cursor appears once in the cluster.
+    pub async fn reports_here(&self, depth: ReportDepth) -> LogReports {
+        let logs = self.read_logs(&Selection::default(), depth).await;
+        let image = self.image();
+        let queue_lags = queue_lags(&logs);
+        let usages = usages(&logs);
+        let cursors = logs.into_iter().flat_map(|led| reports(&image, led.log, led.cursors, |_| true)).collect();
+        LogReports { cursors, queue_lags, usages, lacks: None }
+    }
+
+    /// The records that readers and named cursors have got from this node since the last call, with their topics.
+    pub(crate) fn take_records_read(&self) -> Vec<(TopicId, u64)> {
+        let leaders = self.0.leaders.lock();
+        let all = leaders.values().map(|it| (it.queue.topic, it.of_named.records_read.swap(0, Ordering::Relaxed)));
+        all.filter(|(_, records)| *records > 0).collect()
+    }
+
+    pub(crate) async fn logs_led_here(&self, of: &Selection) -> Vec<LedLog> {
+        self.read_logs(of, if of.shares_of.is_empty() { ReportDepth::Ages } else { ReportDepth::Counts }).await
+    }
+
+    /// A leader without a majority knows only the last figures, so its log is left out.
+    async fn read_logs(&self, of: &Selection, depth: ReportDepth) -> Vec<LedLog> {
+        let mut locals = self.router.locals();
+        locals.retain(|local| of.topic.is_none_or(|id| id == local.placement().id));
+        locals.retain(|local| of.shares_of.is_empty() || of.shares_of.contains(&local.group()));
+
+        let has_ages = depth == ReportDepth::Ages;
+        let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
+        let mut reading = Reading { times_until, filtering_left: FILTERING, times: Times::new() };
+        let now_ms = self.clock().wall_ms();
+        let mut room = ANSWER_BYTES_MAX;
+        let mut logs = Vec::new();
+        for local in locals.iter().filter(|local| self.speaks_for(local)) {
+            let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
+            views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
+            let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
+            room = left;
+
+            let mut cursors = Vec::with_capacity(views.len());
+            for view in views {
+                let mut cursor = log_cursor(&view);
+                if has_ages || !cursor.is_ephemeral {
+                    let figures = self.read_figures(local, &view, &mut reading).await;
+                    let paused_until_ms = view.rules.leases.as_ref().and_then(|it| it.pause_at(self.clock().wall_ms()));
+                    cursor.figures = Some(CursorFigures { paused_until_ms, ..figures });
+                    cursor.deliveries = self.deliveries(local, &view);
+                }
+                cursors.push(cursor);
+            }
+            let queue_lag_seconds = if has_ages { self.queue_lag(local, &mut reading).await } else { None };
+            logs.push(LedLog { log: local.group(), cursors, queue_lag_seconds, usage: usage(local) });
+        }
+
+        if has_ages && *of == Selection::default() {
+            *self.0.times.lock() = reading.times;
+        }
+        logs
+    }
+
+    fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
+        let leases = view.rules.consumer_leases().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
+        let has_lines = self.image().require(Level::V5).is_ok();
+        let handle = self.0.leaders.lock().get(&local.group()).cloned().filter(|_| has_lines);
+        // The subscribers of a push consumer stand in its line too.
+        let pulls = if leases.pushes_to.is_some() { Some(0) } else { handle.map(|it| it.waiting_in_line(&view.name)) };
+        Some(CursorDeliveries { leases: view.leases, pulls })
+    }
+
+    /// A view counts the messages that a filter will skip, so those are taken out here.
+    async fn read_figures(
+        &self,
+        local: &LocalPartition,
+        view: &NamedCursorView,
+        reading: &mut Reading,
+    ) -> CursorFigures {
+        let mut figures = figures(view);
+        let mut oldest = view.oldest;
+        if view.leases.is_reader {
+            let live = Box::pin(self.live_view(local, view, &mut reading.filtering_left)).await;
+            let Some(live) = live else { return CursorFigures { unfiltered: view.unread, ..figures } };
+            figures = self::figures(&live);
+            oldest = live.oldest;
+        } else if view.unread > 0 && view.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty()) {
+            let unknown = CursorFigures { unfiltered: view.unread, ..figures };
+            let handle = self.0.leaders.lock().get(&local.group()).cloned();
+            let Some(handle) = handle else { return unknown };
+
+            let passing = Box::pin(self.passing(&handle, &view.name, &mut reading.filtering_left)).await;
+            let Ok(passing) = passing else { return unknown };
+            figures.unread = passing.count + passing.unfiltered;
+            figures.unfiltered = passing.unfiltered;
+            oldest = passing.oldest;
+        }
+
+        figures.lag_seconds = match oldest {
+            Some(offset) => self.age_ms(local, offset, reading).await.map(seconds),
+            None if figures.unfiltered > 0 => None,
+            None => Some(0.0),
+        };
+        figures
+    }
+
+    /// A reader as its leader knows it. Takes its time from `budget`, and begins no count of a filter without.
+    async fn live_view(
+        &self,
+        local: &LocalPartition,
+        committed: &NamedCursorView,
+        budget: &mut Duration,
+    ) -> Option<NamedCursorView> {
+        let handle = self.0.leaders.lock().get(&local.group()).cloned()?;
+        let which = ReaderRef { name: committed.name.clone(), generation: committed.generation };
+        let has_filter = committed.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty());
+        let has_time = !budget.is_zero();
+
+        let began = Instant::now();
+        let view = self.reader_view(&handle, &which, has_time).await.ok();
+        *budget = budget.saturating_sub(began.elapsed());
+        view.filter(|view| has_time || !has_filter || view.unread == 0)
+    }
+
+    /// How long the oldest ready or unacknowledged message has waited, a delayed one since it is due. `None` also for
+    /// a log without a queue.
+    async fn queue_lag(&self, local: &LocalPartition, reading: &mut Reading) -> Option<f64> {
+        let now_ms = self.clock().wall_ms();
+        let counts = self.read_cursor(local.group(), |set| set.counts(now_ms))?;
+        if counts.ready == 0 {
+            return Some(0.0);
+        }
+        if counts.delayed > DELAYED_MAX {
+            return None;
+        }
+
+        let oldest = self.read_cursor(local.group(), |set| {
+            let ready = set.priorities().into_iter().filter_map(|priority| set.next_ready(priority, 0, now_ms));
+            ready.min().map(|(offset, _)| (offset, set.exception(offset).not_before))
+        })?;
+        // The messages behind an open transaction count as delayed.
+        let last_stable = local.raft().partition(PartitionMachine::last_stable_offset)?;
+        let Some((offset, due_ms)) = oldest.filter(|(offset, _)| *offset < last_stable) else { return Some(0.0) };
+        let age_ms = self.age_ms(local, offset, reading).await?;
+        Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
+    }
+
+    /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
+    pub(crate) fn speaks_for(&self, local: &LocalPartition) -> bool {
+        local.raft().knows_end()
+            && self.router.leads_on(local)
+            && self.leader(local.group()).node == Some(self.node_id())
+    }
+
+    async fn age_ms(&self, local: &LocalPartition, offset: i64, reading: &mut Reading) -> Option<i64> {
+        let key = (local.group(), offset);
+        let known = reading.times.get(&key).copied().or_else(|| self.0.times.lock().get(&key).copied());
+        let time_ms = match known {
+            Some(time_ms) => time_ms,
+            None if Instant::now() >= reading.times_until => return None,
+            None => match self.0.log.timestamp_at(local, offset).await.ok()? {
+                Some(time_ms) => time_ms,
+                // Compaction has dropped all that was left.
+                None => return Some(0),
+            },
+        };
+        reading.times.insert(key, time_ms);
+        Some(self.clock().wall_ms().saturating_sub(time_ms).max(0))
+    }
+
+    /// The cursors of a log whose leader is silent, as far as this node has a replica.
+    fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
+        let now_ms = self.clock().wall_ms();
+        let views = self.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
+        views.iter().map(log_cursor).collect()
+    }
+}
+
+fn seconds(ms: i64) -> f64 {
+    ms as f64 / 1_000.0
+}
+
+fn queue_lags(logs: &[LedLog]) -> BTreeMap<GroupId, f64> {
+    logs.iter().filter_map(|led| Some((led.log, led.queue_lag_seconds?))).collect()
+}
+
+fn usages(logs: &[LedLog]) -> BTreeMap<GroupId, Usage> {
+    logs.iter().filter_map(|led| Some((led.log, led.usage?))).collect()
+}
+
+/// A log counts its bytes once it has limits. A loading one lacks some of its records.
+fn usage(local: &LocalPartition) -> Option<Usage> {
+    let read = |machine: &PartitionMachine| {
+        let stream = machine.stream();
+        (stream.limits().version > 0 && !stream.is_loading()).then(|| stream.usage(machine.extent()))
+    };
+    local.raft().partition(read).flatten()
+}
+
+/// Without figures.
+fn log_cursor(view: &NamedCursorView) -> LogCursor {
+    let leases = view.rules.leases.as_deref();
+    let is_ephemeral = view.leases.is_reader || leases.is_some_and(Leases::is_ephemeral);
+    LogCursor {
+        rules: view.rules.named(),
+        name: view.name.clone(),
+        figures: None,
+        has_leases: leases.is_some(),
+        is_ephemeral,
+        deliveries: None,
+        share_start: view.rules.share.as_ref().map(|_| view.oldest.unwrap_or(view.leases.delivered.next)),
+    }
+}
+
+/// `None` for a replica that holds no records.
+fn views(local: &LocalPartition, name: Option<&str>, now_ms: i64) -> Option<Vec<NamedCursorView>> {
+    local.raft().partition(|machine| {
+        let stream = machine.stream();
+        let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
+        let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine, now_ms)).collect();
+
+        let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
+        views.extend(readers.map(|(reader, committed)| machine.reader_view(reader, committed)));
+        views.sort_by(|one, other| one.name.cmp(&other.name));
+        views
+    })
+}
+
+/// Nothing waits for a Redis group that starts at an id which its stream has yet to reach. A share group's due records
+/// count as unread, since no member holds them.
+fn view_of(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> NamedCursorView {
+    let (stream, extent) = (machine.stream(), extent_of(cursor, machine));
+    let view = cursor.view(stream, extent);
+    if cursor.share().is_some() {
+        let due = cursor.due(now_ms, extent).filter(|offset| stream.has(*offset, machine.extent())).count() as u64;
+        return NamedCursorView { unread: view.unread + due, pending: view.pending.saturating_sub(due), ..view };
+    }
+
+    let id = stream.view(extent).last;
+    if cursor.unread(extent).next().is_some_and(|(offset, _)| view.progress.passes_over(Position { offset, id })) {
+        return NamedCursorView { unread: 0, oldest: cursor.oldest_pending(stream, extent), ..view };
+    }
+    view
+}
+
+fn encoded_bytes_max(view: &NamedCursorView) -> usize {
+    let rules: usize = view.rules.named().values().map(String::len).sum();
+    CURSOR_BYTES + ESCAPED_BYTES * (view.name.len() + rules)
+}
+
+/// All but what needs the clock or the log: the pause, the lag, and the effect of a filter.
+pub(crate) fn figures(view: &NamedCursorView) -> CursorFigures {
+    CursorFigures {
+        unread: view.unread,
+        unfiltered: 0,
+        pending: view.pending,
+        pending_without_record: view.pending_without_record,
+        lost: view.progress.lost,
+        dead: view.dead,
+        dead_waiting: view.dead_pending,
+        revivable: view.revivable,
+        dead_without_record: view.dead.saturating_sub(view.progress.revived + view.revivable + view.dead_pending),
+        consumers: view.consumers as u64,
+        lag_seconds: None,
+        paused_until_ms: None,
+    }
+}
+
+fn reports(
+    image: &Image,
+    log: GroupId,
+    mut cursors: Vec<LogCursor>,
+    shows: impl Fn(&NamedCursor) -> bool,
+) -> Vec<NamedCursorReport> {
+    let Some((topic, index)) = image.partition_of_group(log).filter(|_| !cursors.is_empty()) else { return Vec::new() };
+    let Some(stream) = StreamHandle::of_partition(image, topic, index) else { return Vec::new() };
+    cursors.retain(|cursor| shows(&stream.cursor(&cursor.name)));
+
+    let report = |cursor: LogCursor| NamedCursorReport {
+        stream: stream.name().to_owned(),
+        vhost: stream.queue().vhost.clone(),
+        topic: topic.name.clone(),
+        partition: index.0,
+        name: cursor.name,
+        rules: cursor.rules,
+        figures: cursor.figures,
+        leases: cursor.has_leases,
+        ephemeral: cursor.is_ephemeral,
+        share: cursor.share_start.is_some(),
+        deliveries: cursor.deliveries,
+    };
+    cursors.into_iter().map(report).collect()
+}

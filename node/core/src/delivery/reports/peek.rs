@@ -1,0 +1,116 @@
+//! Shows operators the unread, pending and dead messages of a named cursor, on the log's leader. Moves nothing.
+//! Bounded by `PEEK_MAX` messages, and by the bytes of a page.
+use std::collections::BTreeMap;
+
+use model::GroupId;
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, Id};
+
+use crate::delivery::dispatch::stream_calls::extent_of;
+use crate::delivery::page::PAGE_BYTES;
+use crate::delivery::{Cursors, PEEK_MAX};
+use crate::message::view;
+use crate::peer::refusal::RemoteError;
+use crate::rpc::cursors::{CursorMessage, CursorMessageState};
+use crate::rpc::streams::CallError;
+
+impl Cursors {
+    /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
+    pub(crate) async fn messages_here(
+        &self,
+        log: GroupId,
+        name: &str,
+        from: i64,
+        count: usize,
+    ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
+        let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(RemoteError::NotLeader)?;
+        let count = count.min(PEEK_MAX);
+        let searched = Box::pin(self.search_unread(log, name, from, count)).await.map_err(RemoteError::failed)?;
+        let of_cursor = local.raft().partition(|machine| {
+            let (_, cursor) = machine.stream().cursor(name)?;
+            Some(first_messages(cursor, machine, searched.clone(), from, count))
+        });
+        let of_reader = || Some(searched?.into_iter().map(|offset| bare(offset, CursorMessageState::Unread)).collect());
+        let Some(mut messages) = of_cursor.flatten().or_else(of_reader) else { return Ok(None) };
+
+        let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
+        let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
+        messages.retain(|message| fetched.stopped_at.is_none_or(|stop| message.offset < stop));
+
+        let mut entries = fetched.entries.into_iter().peekable();
+        for message in &mut messages {
+            if let Some(entry) = entries.next_if(|entry| entry.position.offset == message.offset) {
+                let mut record = view::brief_with_headers(&entry.record);
+                record.partition = local.placement().index.0;
+                message.id = entry.position.id.to_string();
+                message.record = Some(record);
+            }
+        }
+        // Only a pending message outlives its record.
+        messages.retain(|message| message.record.is_some() || message.state == CursorMessageState::Pending);
+        Ok(Some(messages))
+    }
+
+    /// The unread offsets of a reader, or of a cursor that passes over some.
+    async fn search_unread(
+        &self,
+        log: GroupId,
+        name: &str,
+        from: i64,
+        count: usize,
+    ) -> Result<Option<Vec<i64>>, CallError> {
+        let Some(handle) = self.0.leaders.lock().get(&log).cloned() else { return Ok(None) };
+        match self.peek_reader(&handle, name, from, count).await? {
+            None => self.peek_passing(&handle, name, from, count).await,
+            found => Ok(found),
+        }
+    }
+}
+
+fn bare(offset: i64, state: CursorMessageState) -> CursorMessage {
+    CursorMessage {
+        offset,
+        id: String::new(),
+        state,
+        consumer: None,
+        deliveries: None,
+        delivered_ms: None,
+        record: None,
+    }
+}
+
+/// By offset, without records. A pending message that a seek has also made unread counts as pending.
+fn first_messages(
+    cursor: &Cursor,
+    machine: &PartitionMachine,
+    passing: Option<Vec<i64>>,
+    from: i64,
+    count: usize,
+) -> Vec<CursorMessage> {
+    let offsets = |(first, end): (i64, i64)| {
+        let present = machine.stream().present(first.max(from).max(machine.log_start()), end);
+        present.flat_map(|(first, end)| first..end)
+    };
+
+    let mut messages = BTreeMap::new();
+    for offset in
+        passing.unwrap_or_else(|| cursor.unread(extent_of(cursor, machine)).flat_map(offsets).take(count).collect())
+    {
+        messages.insert(offset, bare(offset, CursorMessageState::Unread));
+    }
+    for offset in cursor.died().flat_map(offsets).take(count) {
+        messages.insert(offset, bare(offset, CursorMessageState::Dead));
+    }
+    for (id, owner) in cursor.owners(None, Id::ZERO).filter(|(_, owner)| owner.offset >= from).take(count) {
+        let pending = cursor.pending(id, owner);
+        let message = CursorMessage {
+            id: id.to_string(),
+            consumer: Some(pending.consumer),
+            deliveries: Some(pending.deliveries),
+            delivered_ms: Some(pending.delivered_ms),
+            ..bare(owner.offset, CursorMessageState::Pending)
+        };
+        messages.insert(owner.offset, message);
+    }
+    messages.into_values().take(count).collect()
+}

@@ -1,0 +1,3 @@
+//! Kafka share groups in one partition.
+pub(crate) mod gateway;
+pub(crate) mod leader;

@@ -1,0 +1,341 @@
+//! The part of a plan that differs for a share group, whose consumers get whole batches: which of the due and unread
+//! offsets each take gets. Never decodes a batch, unless compaction has left holes in it.
+//! Invariant: a message's last delivery has no other message with it, unless that delivery is also its first.
+use std::collections::BTreeMap;
+
+use model::cursor::ackset::Ranges;
+use model::cursor::ackset::keys::Window;
+use model::partition::PartitionMachine;
+use model::record::BatchFacts;
+use model::stream::{Change, Command, Cursor, CursorRef, LeaseVerdict, Position};
+use tokio::time::Instant;
+
+use crate::delivery::consumer::leader::plan::{Planned, Portion, Unread, joined};
+use crate::delivery::dispatch::stream_calls::{Result, extent_of, seen};
+use crate::delivery::key_order::windows::Windows;
+use crate::delivery::page::{PAGE_BYTES, PAGE_MAX};
+use crate::delivery::proposals::Waiting;
+use crate::delivery::records::Visible;
+use crate::delivery::{Cursors, Handle};
+use crate::log::{StoredBatch, placed};
+use crate::message::unpacker::Unpacker;
+use crate::rpc::streams::CallError;
+
+/// The messages that the takes of one turn may ask for. Further takes wait for the next turn.
+const ASKED_MAX: usize = 4 * PAGE_MAX;
+
+/// What a turn has to hand out.
+struct Candidates {
+    /// Due and unread ones, ascending. Those before the index `next` are handed out or skipped.
+    offsets: Vec<i64>,
+    next: usize,
+    /// The deliveries so far of the due ones.
+    due: BTreeMap<i64, u64>,
+    delivery_limit: Option<u32>,
+    /// How many unread messages may still be handed out, besides the rest of a batch.
+    credit: usize,
+    /// The ranges without a message that no take has named yet.
+    skipped: Vec<(i64, i64)>,
+    /// There are none, but the next plan looks further.
+    may_find_more: bool,
+    visible: Visible,
+}
+
+/// An offset that is handed out, and the largest timestamp of its batch.
+struct Picked {
+    offset: i64,
+    time_ms: i64,
+}
+
+impl Candidates {
+    fn of(
+        cursor: &Cursor,
+        machine: &PartitionMachine,
+        window: Option<&mut Window>,
+        count: usize,
+        credit: usize,
+        now_ms: i64,
+    ) -> Self {
+        let extent = extent_of(cursor, machine);
+        let mut due = BTreeMap::new();
+        let mut skipped = Vec::new();
+        for range in cursor.leased_ranges(0, extent.next) {
+            let is_due = range.due_ms <= now_ms && !cursor.rules().is_spent(range.deliveries);
+            // What the log start has passed ends at once.
+            let end = if is_due { range.to } else { range.to.min(extent.start) };
+            for offset in range.from..end {
+                if !machine.stream().has(offset, extent) {
+                    skipped.push((offset, offset + 1));
+                } else if due.len() < count {
+                    due.insert(offset, range.deliveries);
+                }
+            }
+        }
+
+        let new = (count - due.len()).min(credit);
+        let Unread { mut offsets, removed, has_more } = match window {
+            Some(window) => Unread::free(window, cursor, machine, new),
+            // A further page is for the rests of batches, and for offsets without a message.
+            None => Unread::of(cursor, machine, if new == 0 { 0 } else { new + PAGE_MAX }),
+        };
+        skipped.extend(removed);
+        offsets.extend(due.keys());
+        offsets.sort_unstable();
+        offsets.dedup();
+
+        Self {
+            may_find_more: has_more && new > 0 && offsets.is_empty(),
+            offsets,
+            next: 0,
+            due,
+            delivery_limit: cursor.rules().delivery_limit,
+            credit,
+            skipped,
+            visible: Visible::of(cursor),
+        }
+    }
+
+    /// The most messages of a take that has this one. From half of the delivery limit on, each failure halves that
+    /// number, so that a message which ends its consumer kills no other (KAFKA-19972).
+    fn take_max(&self, offset: i64) -> usize {
+        let Some((&deliveries, limit)) = self.due.get(&offset).zip(self.delivery_limit) else { return usize::MAX };
+        if deliveries > 0 && deliveries + 1 >= u64::from(limit) {
+            return 1;
+        }
+        match deliveries.checked_sub(limit.div_ceil(2).into()) {
+            Some(beyond) => (self.due.len() >> (beyond + 1).min(31)).max(1),
+            None => usize::MAX,
+        }
+    }
+
+    fn has_credit_for(&self, offset: i64) -> bool {
+        self.credit > 0 || self.due.contains_key(&offset)
+    }
+
+    /// The offsets to read for a take of `count` messages.
+    fn upcoming(&self, count: usize) -> &[i64] {
+        let left = &self.offsets[self.next..];
+        let first = left.first().filter(|first| self.has_credit_for(**first));
+        &left[..first.map_or(0, |first| count.min(self.take_max(*first)).min(left.len()))]
+    }
+
+    fn next_below(&self, end: i64) -> Option<i64> {
+        self.offsets.get(self.next).copied().filter(|offset| *offset < end)
+    }
+
+    fn skip_below(&mut self, end: i64) {
+        while let Some(offset) = self.next_below(end) {
+            self.skipped.push((offset, offset + 1));
+            self.next += 1;
+        }
+    }
+
+    /// Picks a take's messages. Of the upcoming offsets below `end`, only those in the batches have a message.
+    fn pick(&mut self, batches: &[StoredBatch], end: i64, share: usize, is_exact: bool) -> Vec<Picked> {
+        let mut picked = Vec::new();
+        let mut take_max = usize::MAX;
+        let mut unpacker = Unpacker::default();
+        for batch in batches {
+            self.skip_below(batch.base_offset);
+            if unpacker.is_spent() {
+                return picked;
+            }
+            let facts = BatchFacts::read_thinned(&batch.bytes).ok();
+            let time_ms = facts.map_or(0, |facts| facts.max_timestamp);
+            let has_holes = facts.is_none_or(|facts| facts.record_count <= facts.last_offset_delta);
+            let thinned = has_holes.then(|| placed(batch));
+
+            let before = picked.len();
+            while let Some(offset) = self.next_below(batch.next_offset) {
+                take_max = take_max.min(self.take_max(offset));
+                let is_wanted = picked.len() < share && self.has_credit_for(offset);
+                let ends_batch = !is_exact && picked.len() > before;
+                if picked.len() >= take_max || !(is_wanted || ends_batch) {
+                    return picked;
+                }
+                if thinned.as_ref().is_some_and(|thinned| unpacker.record(thinned, offset).is_none()) {
+                    self.skip_below(offset + 1);
+                    continue;
+                }
+                self.next += 1;
+                self.credit = self.credit.saturating_sub(usize::from(!self.due.contains_key(&offset)));
+                picked.push(Picked { offset, time_ms });
+            }
+        }
+        self.skip_below(end);
+        picked
+    }
+}
+
+/// How many unread messages a cursor may hand out after the acknowledgements with which an entry begins.
+fn credit_after(
+    cursor: &Cursor,
+    machine: &PartitionMachine,
+    which: CursorRef,
+    first: &[Command],
+    now_ms: i64,
+) -> usize {
+    let mut pending = cursor.owned_count() as u64;
+    for command in first {
+        if let Command::Change(of, Change::Acknowledge(acknowledge)) = command
+            && *of == which
+        {
+            let verdicts = cursor.verdicts(acknowledge, now_ms, machine.stream(), machine.extent());
+            for (range, verdict) in verdicts.unwrap_or_default() {
+                if matches!(verdict, LeaseVerdict::Accept | LeaseVerdict::Reject) {
+                    pending = pending.saturating_sub(range.count());
+                }
+            }
+        }
+    }
+    cursor.leases().map_or(0, |leases| leases.pending_max.saturating_sub(pending) as usize)
+}
+
+impl Cursors {
+    /// As [`Self::plan`], for a share group's cursor. The entry has the commands `first` before its takes.
+    pub(crate) async fn plan_batches(
+        &self,
+        handle: &Handle,
+        windows: &mut Windows,
+        which: CursorRef,
+        mut takes: Vec<Waiting>,
+        first: &[Command],
+    ) -> Result<Vec<Planned>> {
+        let asked = |takes: &[Waiting]| takes.iter().map(|waiting| waiting.share).sum::<usize>().min(ASKED_MAX);
+        let seen = handle.machine(seen)?;
+        self.read_ahead(handle, windows, which, asked(&takes)).await?;
+
+        let now_ms = self.clock().wall_ms();
+        let credit = handle.named(which, |cursor, machine| credit_after(cursor, machine, which, first, now_ms))?;
+        let is_dealt = self.share_out(handle, windows, which, &mut takes, &[], credit)?;
+        let mut candidates = handle.named(which, |cursor, machine| {
+            Candidates::of(cursor, machine, windows.of(which), asked(&takes), credit, now_ms)
+        })?;
+
+        let mut planned = Vec::new();
+        for waiting in takes {
+            let portion = self.read_portion(handle, &mut candidates, &waiting).await?;
+            let is_empty = portion.messages.is_empty();
+            if !is_dealt {
+                handle.note_undealt(which, &waiting, portion.messages.len());
+            } else if let Some(ticket) = waiting.ticket.filter(|_| is_empty && waiting.share > 0) {
+                handle.of_named.lines.with(which, |line| line.put_back(ticket, waiting.take.count, Instant::now()));
+            }
+
+            let skipped = joined(std::mem::take(&mut candidates.skipped));
+            let skips = skipped != Ranges::default();
+            let has_more = skips || candidates.may_find_more;
+            let one = Planned { which, waiting, entries: Vec::new(), portion, skipped, seen, has_more };
+            if is_empty && !skips {
+                one.answer_idle();
+            } else {
+                planned.push(one);
+            }
+        }
+        Ok(planned)
+    }
+
+    async fn read_portion(&self, handle: &Handle, candidates: &mut Candidates, waiting: &Waiting) -> Result<Portion> {
+        let bytes_max = waiting.fit.map_or(PAGE_BYTES, |fit| fit.bytes.min(PAGE_BYTES));
+        let is_too_large =
+            |batch: &StoredBatch| waiting.fit.is_some_and(|fit| fit.is_strict && batch.bytes.len() > fit.bytes);
+
+        // The second read is for a gap that compaction or a transaction has left, which may be wide.
+        for count in [waiting.share, usize::MAX] {
+            let wanted = candidates.upcoming(count);
+            let Some(&last) = wanted.last() else { break };
+            let located = self.stored_batches(candidates.visible, &handle.local, wanted, bytes_max).await;
+            let located = located.map_err(|_| CallError::Retry)?;
+            let end = located.upto.min(last + 1);
+            let batches: Vec<StoredBatch> = located.batches.into_iter().map(|(_, batch)| batch).collect();
+            if batches.first().is_some_and(is_too_large) {
+                break;
+            }
+
+            let picked = candidates.pick(&batches, end, waiting.share, waiting.is_exact);
+            if !picked.is_empty() {
+                let messages = handle.machine(|machine| {
+                    let id_of = |one: &Picked| machine.stream().id_of(one.offset, one.time_ms);
+                    picked.iter().map(|one| Position { offset: one.offset, id: id_of(one) }).collect()
+                })?;
+                return Ok(Portion { messages, batches });
+            }
+        }
+        Ok(Portion::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use wire::compression::Compression;
+
+    use super::*;
+    use crate::delivery::acquired::tests::batch;
+
+    fn unread(offsets: Range<i64>, credit: usize) -> Candidates {
+        Candidates {
+            offsets: offsets.collect(),
+            next: 0,
+            due: BTreeMap::new(),
+            delivery_limit: Some(5),
+            credit,
+            skipped: Vec::new(),
+            may_find_more: false,
+            visible: Visible::Committed,
+        }
+    }
+
+    /// Takes from a log of whole batches with the offsets 0 to 39.
+    fn take(candidates: &mut Candidates, share: usize, is_exact: bool) -> Vec<i64> {
+        let log = [0, 10, 20, 30].map(|base| batch(base, Compression::None, |_| true));
+        candidates.pick(&log, 40, share, is_exact).iter().map(|one| one.offset).collect()
+    }
+
+    #[test]
+    fn a_take_ends_with_a_batch_unless_its_limit_is_exact() {
+        let mut candidates = unread(0..40, 25);
+        assert_eq!(take(&mut candidates, 3, true), [0, 1, 2]);
+        assert_eq!(take(&mut candidates, 8, false), Vec::from_iter(3..20));
+        assert_eq!(take(&mut candidates, 500, false), Vec::from_iter(20..30), "the locks end within this batch");
+        assert!(candidates.upcoming(500).is_empty() && candidates.skipped.is_empty());
+        assert_eq!(take(&mut unread(0..40, 25), 500, true).len(), 25);
+    }
+
+    #[test]
+    fn holes_and_offsets_without_a_batch_are_skipped_and_count_for_nothing() {
+        let log = [batch(10, Compression::Zstd, |offset| offset % 4 == 0), batch(25, Compression::None, |_| true)];
+        let mut candidates = unread(5..50, 3);
+        let picked: Vec<i64> = candidates.pick(&log, 40, 500, true).iter().map(|one| one.offset).collect();
+        assert_eq!(picked, [12, 16, 25]);
+        assert_eq!(joined(candidates.skipped), Ranges::of([(5, 12), (13, 16), (17, 25)]));
+
+        let mut candidates = unread(0..50, 3);
+        assert!(candidates.pick(&[], 40, 500, true).is_empty());
+        assert_eq!(joined(candidates.skipped), Ranges::of([(0, 40)]), "what was not read stays");
+    }
+
+    #[test]
+    fn takes_halve_from_half_of_the_limit_on() {
+        let sizes = |limit: u32| -> Vec<usize> {
+            let size = |deliveries: u64| {
+                let due = (0..32).map(|offset| (offset, deliveries)).collect();
+                take(&mut Candidates { due, delivery_limit: Some(limit), ..unread(0..32, 0) }, 500, false).len()
+            };
+            (0..u64::from(limit)).map(size).collect()
+        };
+        assert_eq!(sizes(1), [32]);
+        assert_eq!(sizes(2), [32, 1]);
+        assert_eq!(sizes(5), [32, 32, 32, 16, 1]);
+        assert_eq!(sizes(8), [32, 32, 32, 32, 16, 8, 4, 1]);
+    }
+
+    #[test]
+    fn a_last_delivery_goes_alone() {
+        let mut candidates = Candidates { due: BTreeMap::from([(0, 1), (1, 1), (2, 4)]), ..unread(0..5, 100) };
+        for expected in [vec![0, 1], vec![2], vec![3, 4]] {
+            assert_eq!(take(&mut candidates, 500, false), expected);
+        }
+    }
+}

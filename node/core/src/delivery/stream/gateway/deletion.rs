@@ -1,0 +1,91 @@
+//! The gateway's side of deleting records with regard to the named cursors, from storage level 5 on.
+//! Invariant: a call that deletes names its records, so its repetition reaches no others. The results of a repetition
+//! leave out what the first attempt has done.
+use model::controller::topology::LogOperation;
+use model::level::Level;
+use model::stream::{DeletePolicy, DeleteResult, Id, TrimPlan};
+
+use super::{LOOKUPS_MAX, StreamError, unexpected};
+use crate::access::{Delete, Permit, Read};
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::{Cursors, NamedCursor, StreamHandle, TrimRequest};
+use crate::rpc::streams::{Call, CursorCall, Outcome};
+
+impl Cursors {
+    /// Refuses what [`Self::trim_with`] would refuse by this node's image.
+    pub fn check_trim(&self, stream: &StreamHandle, policy: DeletePolicy) -> Result<(), StreamError> {
+        if policy != DeletePolicy::KeepPending {
+            self.image.borrow().require(Level::V5)?;
+        }
+        self.check_kind(stream, LogOperation::RedisTrim)
+    }
+
+    /// As [`Self::trim`]. A trim that spares needed records deletes newer ones in their place.
+    pub async fn trim_with(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        mut trim: TrimRequest,
+        policy: DeletePolicy,
+    ) -> Result<u64, StreamError> {
+        self.check_trim(stream, policy)?;
+        if policy == DeletePolicy::KeepPending {
+            return self.erase_oldest(stream, trim).await;
+        }
+
+        let mut trimmed = 0;
+        loop {
+            let outcome = self.call(stream, Call::PlanTrim(trim, policy)).await?.0;
+            let Outcome::TrimPlan(TrimPlan { step, count, has_more }) = outcome else {
+                return Err(unexpected(&outcome));
+            };
+            trim.as_of = Some(step.end);
+            trim.limit = trim.limit.map(|limit| limit.saturating_sub(count));
+            if count > 0 {
+                trimmed += self.change(stream, Call::TrimStep(step)).await?;
+            }
+            if !has_more {
+                return Ok(trimmed);
+            }
+        }
+    }
+
+    /// As [`Self::remove`], with a result for each id.
+    pub async fn remove_with(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        ids: &[Id],
+        policy: DeletePolicy,
+    ) -> Result<Vec<DeleteResult>, StreamError> {
+        let mut results = Vec::with_capacity(ids.len());
+        for some in ids.chunks(LOOKUPS_MAX) {
+            results.extend(self.delete_records(stream, Call::Delete(some.to_vec(), policy)).await?);
+        }
+        Ok(results)
+    }
+
+    /// Acknowledges those of the messages that are pending in a cursor of the stream, and deletes their records in the
+    /// same commit.
+    pub async fn accept_and_remove(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        cursor: &Permit<Read, NamedCursor>,
+        ids: &[Id],
+        policy: DeletePolicy,
+    ) -> Result<Vec<DeleteResult>, StreamError> {
+        let mut results = Vec::with_capacity(ids.len());
+        for some in ids.chunks(PAGE_MAX) {
+            let call = cursor.call(CursorCall::AcceptAndDelete(some.to_vec(), policy));
+            results.extend(self.delete_records(stream, call).await?);
+        }
+        Ok(results)
+    }
+
+    async fn delete_records(&self, stream: &StreamHandle, call: Call) -> Result<Vec<DeleteResult>, StreamError> {
+        self.image.borrow().require(Level::V5)?;
+        self.check_kind(stream, LogOperation::RedisTrim)?;
+        match self.call(stream, call).await?.0 {
+            Outcome::Deleted(results) => Ok(results),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Finds the records of keys in an indexed log that is led here, with their deadlines and values.
+//! Invariant: a majority confirms the leader first, so no answer is stale.
+use bytes::Bytes;
+use model::named::Report;
+use model::stream::Expiring;
+
+use crate::delivery::dispatch::stream_calls::Result;
+use crate::delivery::{Cursors, Handle};
+use crate::rpc::streams::{CallError, KeyedRecord, Outcome};
+
+impl Cursors {
+    /// A record that is replaced meanwhile makes the gateway ask again.
+    pub(crate) async fn keyed_here(
+        &self,
+        handle: &Handle,
+        keys: &[u128],
+        with_values: bool,
+    ) -> Result<(Outcome, Vec<Bytes>)> {
+        handle.confirm().await?;
+        let mut records = Vec::with_capacity(keys.len());
+        let mut values = Vec::new();
+        for key in keys {
+            let last = handle.machine(|machine| {
+                machine.stream().offsets_of(*key, machine.extent()).map(|mut offsets| offsets.next_back())
+            })?;
+            let Some(offset) = last.ok_or(CallError::Retry)? else {
+                records.push(None);
+                continue;
+            };
+
+            let lifetime = self.lifetime_now(handle, Expiring::Record(offset))?.ok_or(CallError::Retry)?;
+            if with_values {
+                let entry = self.entries(&handle.local, &[offset], 0).await?.entries.pop().ok_or(CallError::Retry)?;
+                values.push(entry.record.value.unwrap_or_default());
+            }
+            records.push(Some(KeyedRecord { offset, lifetime }));
+        }
+        Ok((Outcome::Keyed(Report(records)), values))
+    }
+}

@@ -1,0 +1,61 @@
+//! The leader's side of filling a stream from a backup. Invariant: only a loading log takes records from here.
+use bytes::Bytes;
+use model::cursor::ackset::AckSetRefusal;
+use model::partition::{MovedBatch, Relocation};
+use model::record::{BatchFacts, NO_HORIZON};
+use model::stream::{Command, StreamRefusal};
+use storage::codec;
+use wire::kafka::Batch;
+
+use crate::delivery::dispatch::stream_calls::Result;
+use crate::delivery::served_log::commit;
+use crate::delivery::{Cursors, Handle};
+use crate::rpc::streams::{CallError, LoadStep, Outcome};
+
+const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
+
+impl Cursors {
+    pub(crate) async fn load_here(&self, handle: &Handle, parts: Vec<Bytes>) -> Result<Outcome> {
+        if !handle.is_open() {
+            return Err(CallError::Retry);
+        }
+        let step = parts.first().and_then(|part| codec::decode::<LoadStep>(part, codec::LIMIT_MAX).ok());
+        let (is_loading, moves) =
+            handle.confirmed(|machine| (machine.stream().is_loading(), machine.clean().moves)).await?;
+
+        match step.ok_or(MALFORMED)? {
+            LoadStep::Begin(outline) => handle.change(Command::BeginLoad(outline)).await,
+            LoadStep::Records(_) if !is_loading => Err(StreamRefusal::NotOwnTopic.into()),
+            LoadStep::Records(batches) => {
+                let raft = handle.local.raft();
+                let epoch = i32::try_from(raft.status_now().term).unwrap_or(i32::MAX);
+                let payload = relocation(batches, moves, epoch).ok_or(MALFORMED)?.payload(self.clock().wall_ms());
+                let _permit = self.budget.take(payload.len()).await;
+                match commit(raft, payload).await {
+                    Ok(model::Reply::Relocated(true)) => Ok(Outcome::Changed(1)),
+                    Ok(model::Reply::Dead(_)) => Err(MALFORMED),
+                    _ => Err(CallError::Retry),
+                }
+            }
+            // The entry may be large, so a repetition writes none.
+            LoadStep::End(_) if !is_loading => Ok(Outcome::Changed(0)),
+            LoadStep::End(contents) => handle.change(Command::EndLoad(contents)).await,
+        }
+    }
+}
+
+/// The batches get an epoch of this log, in which Kafka's consumers look for truncation (KIP-320).
+fn relocation(batches: Vec<Vec<u8>>, after: u64, epoch: i32) -> Option<Relocation> {
+    let mut from = None;
+    let mut to = 0;
+    let mut moved = Vec::new();
+    for bytes in batches {
+        let facts = BatchFacts::read_thinned(&bytes).ok()?;
+        let batch = Batch::take(&mut Bytes::from(bytes)).ok()?;
+        let base_offset = batch.header().base_offset;
+        from.get_or_insert(base_offset);
+        to = base_offset.checked_add(i64::from(facts.last_offset_delta) + 1)?;
+        moved.push(MovedBatch { bytes: batch.placed(base_offset, epoch), horizon_ms: NO_HORIZON });
+    }
+    Some(Relocation { after, from: from?, to, batches: moved })
+}

@@ -1,0 +1,99 @@
+//! Finds records by id or time in a log that is led here. The result of a search holds for ever, since committed
+//! records keep their offsets and ids.
+use model::level::Level;
+use model::record::BatchFacts;
+use model::stream::{self, Id, Place, Position};
+
+use crate::delivery::dispatch::stream_calls::Result;
+use crate::delivery::{CursorStart, Cursors, Handle, RangeBound};
+use crate::log::{Step, StoredBatch};
+use crate::rpc::queues::SeekTo;
+use crate::rpc::streams::CallError;
+
+impl Cursors {
+    /// The offset of a mark, from the log start to the last stable offset.
+    pub(crate) async fn locate(&self, handle: &Handle, mark: RangeBound) -> Result<i64> {
+        let position = match mark {
+            RangeBound::Offset(offset) => SeekTo::Offset(offset),
+            RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
+            RangeBound::Id(id) => return self.locate_id(handle, id).await,
+        };
+        let offset = self.0.log.offset_of(&handle.local, position).await.map_err(|_| CallError::Retry)?;
+        handle.machine(|machine| offset.min(machine.last_stable_offset()))
+    }
+
+    async fn locate_id(&self, handle: &Handle, id: Id) -> Result<i64> {
+        let time_ms = i64::try_from(id.ms).unwrap_or(i64::MAX);
+        let (place, earliest, applied) = handle.machine(|machine| {
+            (
+                machine.stream().place(id, machine.stable_extent()),
+                machine.offset_for_timestamp(time_ms),
+                machine.applied().0,
+            )
+        })?;
+        let (from, to) = match place {
+            Place::At(offset) => return Ok(offset),
+            Place::ByTime { from, to } => (from, to),
+        };
+
+        let previous = id.previous().and_then(|previous| handle.of_named.cache().ends.get(&previous).copied());
+        if let Some(previous) = previous.filter(|previous| (from..to).contains(previous)) {
+            return Ok(previous + 1);
+        }
+        let Some(from) = earliest.map(|earliest| earliest.max(from)).filter(|from| *from < to) else { return Ok(to) };
+
+        // Within one millisecond, the id's second part is the offset plus one.
+        let by_sequence = i64::try_from(id.seq).unwrap_or(i64::MAX) - 1;
+        let mut found = to;
+        let look = |batch: StoredBatch| {
+            let stamp = BatchFacts::read_thinned(&batch.bytes).map_or(i64::MIN, |facts| facts.max_timestamp);
+            let first = if stamp == time_ms { batch.base_offset.max(by_sequence) } else { batch.base_offset };
+            if batch.base_offset < to && (stamp < time_ms || first >= batch.next_offset) {
+                return Step::Next;
+            }
+            found = first.clamp(from, to);
+            Step::Stop
+        };
+        self.0.log.scan_kept(&handle.local, from, applied, 0, look).await.map_err(|_| CallError::Retry)?;
+        Ok(found)
+    }
+
+    /// The position of the record at `offset`, if it is there.
+    async fn position(&self, handle: &Handle, offset: i64) -> Result<Option<Position>> {
+        if !handle.machine(|machine| machine.stream().has(offset, machine.stable_extent()))? {
+            return Ok(None);
+        }
+        Ok(self.entries(&handle.local, &[offset], 0).await?.entries.pop().map(|entry| entry.position))
+    }
+
+    /// The positions of those ids that have a record.
+    pub(crate) async fn positions(&self, handle: &Handle, ids: &[Id]) -> Result<Vec<Position>> {
+        let mut found = Vec::new();
+        for id in ids {
+            let position = self.position(handle, self.locate_id(handle, *id).await?).await?;
+            found.extend(position.filter(|position| position.id == *id));
+        }
+        Ok(found)
+    }
+
+    /// From storage level 5 on, a cursor with leases may start at an offset that its log has yet to reach.
+    pub(crate) async fn start_at(
+        &self,
+        handle: &Handle,
+        start: CursorStart,
+        has_leases: bool,
+    ) -> Result<stream::Start> {
+        let may_lie_ahead = has_leases && self.image().require(Level::V5).is_ok();
+        Ok(match start {
+            CursorStart::After { id, read } => {
+                stream::Start { offset: self.locate(handle, RangeBound::after(id)).await?, after: id, read }
+            }
+            CursorStart::Offset(wanted) => {
+                let within = self.locate(handle, RangeBound::Offset(wanted)).await?;
+                let offset = if may_lie_ahead { within.max(wanted) } else { within };
+                let after = self.position(handle, offset - 1).await?.map_or(Id::ZERO, |previous| previous.id);
+                stream::Start { offset, after, read: None }
+            }
+        })
+    }
+}

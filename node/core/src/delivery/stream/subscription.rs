@@ -1,0 +1,192 @@
+//! Pushes a log's records to a consumer that keeps no cursor. The position lives only here, at the gateway, and a
+//! settlement only returns credit. Bounded: one page beyond the consumer's channel.
+//! Invariant: the consumer gets each retained offset once and in order, whichever node leads.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::controller::topology::Queue;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
+
+use crate::access::{Permit, Read};
+use crate::delivery::queue::gateway::{ANSWER, late};
+use crate::delivery::types::Credit;
+use crate::delivery::{
+    ConsumeError, Cursors, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry,
+    StreamError, StreamHandle, Subscription,
+};
+
+/// The records that a reader asks for at once, unless its credit is greater.
+const READ_AHEAD: u32 = 256;
+/// A larger record stays in its batch, since copies of compressed records could fill the memory.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Debug)]
+pub struct ReaderSpec {
+    /// How many unsettled messages the reader may hold.
+    pub credit: u32,
+    pub start: ReaderStart,
+    pub filter: Option<HeaderFilter>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReaderStart {
+    /// An offset beyond the log's end is waited for.
+    Offset(i64),
+    /// The first record of this time or later, in ms since 1970; the log's end if there is none.
+    TimeMs(i64),
+    LastBatch,
+    End,
+}
+
+/// Passes the records whose header `name` has one of `values`.
+#[derive(Clone, Debug)]
+pub struct HeaderFilter {
+    pub name: &'static str,
+    pub values: Vec<Bytes>,
+    /// Records without a value in that header pass too.
+    pub passes_absent: bool,
+}
+
+impl HeaderFilter {
+    fn passes(&self, record: &Record) -> bool {
+        let header = record.headers.clone().find(|header| header.key == self.name.as_bytes());
+        header.and_then(|header| header.value).map_or(self.passes_absent, |value| self.values.contains(&value))
+    }
+}
+
+struct Reader {
+    cursors: Cursors,
+    stream: Permit<Read, StreamHandle>,
+    filter: Option<HeaderFilter>,
+    /// The offset at which the next read begins.
+    next: i64,
+    sent: u64,
+    credit: watch::Receiver<Credit>,
+    events: Events,
+}
+
+impl Cursors {
+    /// Starts a reader that receives through `events`. Its start is fixed when this returns, so it gets whatever is
+    /// appended afterwards. It is cancelled when the stream is deleted.
+    pub async fn follow(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        spec: ReaderSpec,
+        events: Events,
+    ) -> Result<Subscription, ConsumeError> {
+        let stream = StreamHandle::permit_of(queue.clone());
+        let next = match spec.start {
+            ReaderStart::Offset(offset) => offset.max(0),
+            ReaderStart::TimeMs(time) => {
+                self.look(queue, ReadRange::tail(RangeBound::TimeMs(time), 0)).await?.rest.start
+            }
+            ReaderStart::End => self.look(queue, ReadRange::tail(RangeBound::END, 0)).await?.rest.start,
+            ReaderStart::LastBatch => {
+                let page =
+                    self.look(queue, ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) }).await?;
+                let header = page.entries.first().and_then(|last| BatchHeader::parse(&last.batch).ok());
+                header.map_or(page.seen.next, |header| header.base_offset)
+            }
+        };
+
+        let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
+        let reader = Reader { cursors: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
+        self.work("stream reader", reader.run());
+        Ok(Subscription::of_reader(Arc::clone(queue), grant))
+    }
+
+    /// One page, from a leader that has asked its quorum, within the time that a queue's client waits.
+    pub async fn look(&self, queue: &Permit<Read, Arc<Queue>>, span: ReadRange) -> Result<Page, ConsumeError> {
+        let stream = StreamHandle::permit_of(queue.clone());
+        let read = timeout(ANSWER, self.read(&stream, ReadRange { confirmed: true, ..span })).await;
+        read.map_err(|_elapsed| late())?.map_err(|error| match error {
+            StreamError::Deleted => ConsumeError::NotFound,
+            other => ConsumeError::Unavailable(other.to_string()),
+        })
+    }
+}
+
+impl Reader {
+    async fn run(mut self) {
+        let cursors = self.cursors.clone();
+        let queue = self.stream.queue().clone();
+        let mut credit = self.credit.clone();
+        let ended = tokio::select! {
+            biased;
+            () = async { drop(credit.wait_for(|credit| credit.is_retired).await) } => Ok(()),
+            // A topic that is older than its stream stays readable.
+            true = cursors.deleted(&queue) => Err(StreamError::Deleted),
+            ended = self.deliver() => ended,
+        };
+
+        if let Err(error) = ended {
+            let _gone = self.events.send(QueueEvent::Cancelled(error.to_string())).await;
+        }
+    }
+
+    /// Returns once the consumer has gone.
+    async fn deliver(&mut self) -> Result<(), StreamError> {
+        loop {
+            let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
+            let span = ReadRange::tail(RangeBound::Offset(self.next), count);
+            let Page { entries, rest, seen, .. } = match self.cursors.read(&self.stream, span).await {
+                Err(StreamError::Unavailable(_)) => continue,
+                page => page?,
+            };
+
+            // A leader whose log ends before `next` answers from its own end.
+            let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
+            self.next = self.next.max(rest.start);
+            if self.send(messages).await.is_none() {
+                return Ok(());
+            }
+
+            if rest.is_empty() {
+                self.cursors.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
+            } else {
+                // A filter may pass nothing of many cached pages.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn wants(&self, entry: &StreamEntry) -> bool {
+        entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
+    }
+
+    /// Sends the messages as credit allows. `None` if the consumer has gone.
+    async fn send(&mut self, messages: Vec<Delivered>) -> Option<()> {
+        let mut waiting = messages.into_iter();
+        while waiting.len() > 0 {
+            let sent = self.sent;
+            let free = self.credit.wait_for(|credit| credit.free(sent) > 0).await.ok()?.free(sent);
+            let some: Vec<Delivered> = waiting.by_ref().take(free).collect();
+            self.sent += some.len() as u64;
+            self.events.send(QueueEvent::Delivered(some)).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+fn delivered(entry: StreamEntry) -> Delivered {
+    let is_shared = BatchHeader::parse(&entry.batch).is_ok_and(|header| header.record_count > 1);
+    let own = if is_shared { own_batch(&entry.record) } else { None };
+    Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record: own.unwrap_or(entry.batch) }
+}
+
+/// A batch of one small record. A consumer decodes the batch of each delivery, which takes long for thousands.
+fn own_batch(record: &Record) -> Option<Bytes> {
+    let Record { offset, timestamp_ms, key, value, headers } = record;
+    if key.iter().chain(value).map(Bytes::len).sum::<usize>() + headers.bytes() > COPIED_BYTES_MAX {
+        return None;
+    }
+
+    let headers: Vec<Header> = headers.clone().collect();
+    let headers: Vec<_> = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push_with_headers(*timestamp_ms, key.as_deref(), value.as_deref(), &headers);
+    Some(Batch::take(&mut batch.build().ok()?).ok()?.placed(*offset, -1))
+}

@@ -1,0 +1,196 @@
+//! Finds a log's records by their subjects (ADR 029). Each replica of a JetStream stream keeps an index on its disk;
+//! what lies beyond the index, and every other log, is scanned.
+//! Invariants: the index changes no result, only its cost; every result is checked against the records present.
+mod build;
+mod lookup;
+mod query;
+mod rows;
+mod scan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use model::stream::{StreamRefusal, StreamView};
+
+use self::query::{Hits, Query, Subjects, WANTED_MAX};
+use super::dispatch::stream_calls::Result;
+use crate::delivery::{Cursors, Handle};
+use crate::rpc::streams::{CallError, SubjectCount, SubjectCounts};
+
+/// The looks of one call that does bounded work.
+const LOOKS_MAX: usize = 8;
+/// The memory for the subjects of one call, each with `SUBJECT_BYTES` besides its name: about a million.
+const SUBJECTS_BYTES_MAX: usize = 64 << 20;
+const SUBJECT_BYTES: usize = 48;
+/// The records of a stream whose subjects are counted for each description of it.
+const TOTALLED_MAX: u64 = 16 << 10;
+
+pub(crate) struct Matches {
+    /// Ascending.
+    pub offsets: Vec<i64>,
+    /// The part of the span that was not looked at. It lies within the log.
+    pub rest: Range<i64>,
+}
+
+impl Cursors {
+    /// The first or the last `count` committed records of `span` that match one of the patterns; without patterns all
+    /// match. The work is bounded, so there may be fewer, or none, although some are left.
+    pub(crate) async fn matching(
+        &self,
+        handle: &Handle,
+        patterns: &[String],
+        span: Range<i64>,
+        count: usize,
+        backwards: bool,
+    ) -> Result<Matches> {
+        let mut query = Query { patterns: patterns.into(), span, wanted: count.clamp(1, WANTED_MAX), backwards };
+        // Only a read of the log tells markers and aborted records from messages.
+        let is_plain = handle.machine(|machine| machine.markers_end() <= query.span.start.max(machine.log_start()))?;
+        if query.matches_all() && is_plain {
+            let offsets = handle.machine(|machine| query.take_present(machine, count))?;
+            return Ok(Matches { offsets, rest: query.span });
+        }
+
+        let mut offsets: Vec<i64> = Vec::new();
+        for _ in 0..LOOKS_MAX {
+            let subjects = self.look_once(handle, &mut query).await?;
+            offsets.extend(subjects.into_iter().flat_map(|(_, offsets)| offsets));
+            if offsets.len() >= count || query.span.is_empty() {
+                break;
+            }
+            query.widen();
+        }
+
+        offsets.sort_unstable();
+        let mut rest = query.span;
+        let surplus = offsets.len().saturating_sub(count);
+        if surplus > 0 && backwards {
+            rest.end = offsets[surplus - 1] + 1;
+            offsets.drain(..surplus);
+        } else if surplus > 0 {
+            rest.start = offsets[count];
+            offsets.truncate(count);
+        }
+        Ok(Matches { offsets, rest })
+    }
+
+    /// How many records of `span` match. Where that is costly, an upper bound that is 0 exactly if none does.
+    pub(crate) async fn count_matching(&self, handle: &Handle, patterns: &[String], span: Range<i64>) -> Result<u64> {
+        let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
+        let mut count = 0;
+        let mut looks = 0;
+        while !query.matches_all() && !query.span.is_empty() && (count == 0 || looks < LOOKS_MAX) {
+            let subjects = self.look_once(handle, &mut query).await?;
+            count += subjects.iter().map(|(_, offsets)| offsets.len() as u64).sum::<u64>();
+            looks += 1;
+        }
+        handle.machine(|machine| {
+            query.clamp(machine);
+            count + machine.stream().count(query.span.start, query.span.end)
+        })
+    }
+
+    /// The last offset below `end` of each subject that matches, ascending. Refuses more subjects than a cursor could
+    /// hold messages.
+    pub(crate) async fn last_of_subjects(&self, handle: &Handle, patterns: &[String], end: i64) -> Result<Vec<i64>> {
+        let mut query = Query { patterns: patterns.into(), span: 0..end, wanted: 1, backwards: true };
+        let mut lasts: BTreeMap<String, i64> = BTreeMap::new();
+        let mut bytes = 0;
+        while !query.span.is_empty() {
+            for (subject, offsets) in self.look_once(handle, &mut query).await? {
+                let last = lasts.entry(subject).or_insert_with_key(|subject| {
+                    bytes += SUBJECT_BYTES + subject.len();
+                    0
+                });
+                *last = offsets.into_iter().fold(*last, i64::max);
+            }
+            if bytes > SUBJECTS_BYTES_MAX {
+                return Err(StreamRefusal::CursorFull.into());
+            }
+            if query.is_literal() && patterns.iter().all(|pattern| lasts.contains_key(pattern)) {
+                break;
+            }
+            query.widen();
+        }
+
+        let mut offsets: Vec<i64> = lasts.into_values().collect();
+        offsets.sort_unstable();
+        Ok(offsets)
+    }
+
+    /// Counts the matching subjects at the beginning of `span`.
+    pub(crate) async fn subjects_here(
+        &self,
+        handle: &Handle,
+        patterns: &[String],
+        span: Range<i64>,
+    ) -> Result<SubjectCounts> {
+        let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
+        let mut subjects: BTreeMap<String, SubjectCount> = BTreeMap::new();
+        for (subject, offsets) in self.look_once(handle, &mut query).await? {
+            let found = SubjectCount { count: offsets.len() as u64, last: offsets.last().copied().unwrap_or(0) };
+            subjects.entry(subject).or_default().merge(found);
+        }
+        Ok(SubjectCounts { subjects, rest: query.span })
+    }
+
+    /// The number of subjects in a JetStream stream, if that is cheap.
+    pub(crate) async fn subject_total(&self, handle: &Handle, view: StreamView) -> Option<u64> {
+        if view.length > TOTALLED_MAX || !handle.queue.kind().has_subjects() {
+            return None;
+        }
+        let span = view.start..view.next;
+        let mut query = Query { patterns: Arc::default(), span, wanted: WANTED_MAX, backwards: false };
+        let mut subjects = BTreeSet::new();
+        for _ in 0..LOOKS_MAX {
+            let found = self.look_once(handle, &mut query).await.ok()?;
+            subjects.extend(found.into_iter().map(|(subject, _)| subject));
+            if query.span.is_empty() {
+                return Some(subjects.len() as u64);
+            }
+        }
+        None
+    }
+
+    /// Takes a bounded part off the query's span, and returns all matches in that part.
+    async fn look_once(&self, handle: &Handle, query: &mut Query) -> Result<Subjects> {
+        let in_memory = handle.machine(|machine| {
+            // A loading log gets its records later, under offsets that it has already.
+            if machine.stream().is_loading() {
+                return Err(CallError::Retry);
+            }
+            query.clamp(machine);
+            Ok(query.in_memory(machine).map(|hits| query.advance(hits, machine)))
+        })??;
+        if let Some(subjects) = in_memory {
+            return Ok(subjects);
+        }
+
+        let hits = Box::pin(self.read_hits(handle, query.clone())).await?;
+        handle.machine(|machine| query.advance(hits, machine))
+    }
+
+    async fn read_hits(&self, handle: &Handle, mut query: Query) -> Result<Hits> {
+        let reach = handle.of_named.index_reach.load(Ordering::Acquire);
+        let is_indexed = if query.backwards { query.span.end <= reach } else { query.span.start < reach };
+        if !is_indexed {
+            query.span.start = query.span.start.max(reach);
+            return self.scan_hits(handle, query).await;
+        }
+
+        query.span.end = query.span.end.min(reach);
+        let replica = handle.local.raft().replica();
+        let asked = query.clone();
+        match self.reader.derived(handle.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
+            Ok(hits) => Ok(hits),
+            Err(error) => {
+                tracing::debug!(group = handle.local.group().0, %error, "failed to read the subject index");
+                self.scan_hits(handle, query).await
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! One look into the log itself: for a new stretch of the index, and for what has no index.
+//! Bounded by `OFFSETS_MAX` offsets, `BYTES_MAX` of batches and `UNPACKED_BYTES_MAX` of records, plus one batch.
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use model::record::BatchKind;
+
+use super::Result;
+use super::query::{Hits, Query};
+use crate::delivery::page::subject_of;
+use crate::delivery::{Cursors, Handle};
+use crate::log::{Step, StoredBatch};
+use crate::message::view;
+use crate::rpc::streams::CallError;
+
+const OFFSETS_MAX: usize = 4_096;
+/// The offsets that are read for each wanted one.
+const OFFSETS_PER_WANTED: usize = 1_024;
+const BYTES_MAX: usize = 2 << 20;
+const UNPACKED_BYTES_MAX: usize = 4 << 20;
+
+impl Cursors {
+    /// The query's span must end within the stable part of the log.
+    pub(super) async fn scan_hits(&self, handle: &Handle, query: Query) -> Result<Hits> {
+        tokio::task::yield_now().await;
+        let Range { start, end } = query.span;
+        let nearest = handle.machine(|machine| query.clone().take_present(machine, 1).pop())?;
+        let Some(nearest) = nearest else { return Ok(query.no_hits()) };
+
+        let mut width = query.wanted.saturating_mul(OFFSETS_PER_WANTED).min(OFFSETS_MAX) as i64;
+        if !query.backwards {
+            let hits = self.scan_span(handle, &query, nearest..end.min(nearest + width)).await?;
+            return Ok(Hits { seen: start..hits.seen.end, ..hits });
+        }
+        // The log can only be read forwards, so fewer offsets are tried until they fit into one look.
+        loop {
+            let hits = self.scan_span(handle, &query, start.max(nearest + 1 - width)..nearest + 1).await?;
+            if hits.seen.end > nearest {
+                return Ok(Hits { seen: hits.seen.start..end, ..hits });
+            }
+            width = (hits.seen.end - hits.seen.start).min(width / 2).max(1);
+        }
+    }
+
+    /// Reads the beginning of `span`, at least one batch. Each subject occurs once in the hits.
+    async fn scan_span(&self, handle: &Handle, query: &Query, span: Range<i64>) -> Result<Hits> {
+        let (batches, end) = self.batches(handle, span.clone()).await?;
+        let mut seen = span.start..end;
+
+        let mut subjects: BTreeMap<String, Vec<i64>> = BTreeMap::new();
+        let mut unpacked = 0;
+        for batch in batches {
+            if unpacked >= UNPACKED_BYTES_MAX {
+                seen.end = batch.base_offset;
+                break;
+            }
+            // A stored batch has its writer's base offset.
+            let written_base = batch.bytes.first_chunk().map_or(0, |base| i64::from_be_bytes(*base));
+            let shift = batch.base_offset.wrapping_sub(written_base);
+            let Ok(records) = view::records(batch.bytes) else { continue };
+            unpacked += records.bytes();
+
+            for record in records.map_while(|record| record.ok()) {
+                let offset = record.offset.wrapping_add(shift);
+                if !seen.contains(&offset) {
+                    continue;
+                }
+                let subject = subject_of(&record, &handle.queue.name);
+                if let Some(offsets) = subjects.get_mut(&*subject) {
+                    offsets.push(offset);
+                } else if query.matches(&subject) {
+                    subjects.insert(subject.into_owned(), vec![offset]);
+                }
+            }
+        }
+        Ok(Hits { subjects: subjects.into_iter().collect(), seen })
+    }
+
+    /// The first committed batches of `span`, and the offset below which none is left out. They are decoded afterwards,
+    /// because apply waits for a scan's visitor.
+    async fn batches(&self, handle: &Handle, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
+        let (applied, clean) = handle.machine(|machine| (machine.applied().0, *machine.clean()))?;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        let mut stopped_at = None;
+        let collect = |batch: StoredBatch| {
+            if batch.base_offset >= span.end {
+                stopped_at = Some(span.end);
+                return Step::Stop;
+            }
+            bytes += batch.bytes.len();
+            if batch.next_offset >= span.end || bytes >= BYTES_MAX {
+                stopped_at = Some(batch.next_offset.min(span.end));
+            }
+            if batch.kind == BatchKind::Data {
+                batches.push(batch);
+            }
+            if stopped_at.is_some() { Step::StopAfter } else { Step::Next }
+        };
+        let scanned = self.0.log.scan_kept(&handle.local, span.start, applied, 0, collect).await;
+        if let Some(place) = scanned.map_err(|_| CallError::Retry)? {
+            handle.local.remember(place.offset, place.index);
+        }
+
+        // A snapshot that is installed meanwhile ends a scan early. Its moved records are to come, or have just come.
+        if stopped_at.is_none() && (clean.missing.is_some() || handle.machine(|machine| *machine.clean())? != clean) {
+            return Err(CallError::Retry);
+        }
+        Ok((batches, stopped_at.unwrap_or(span.end)))
+    }
+}
