@@ -121,8 +121,11 @@ pub async fn list_cursors(
     InQuery(which): InQuery<WhichCursors>,
 ) -> Result<GatheredJson<NamedCursorReport>, Problem> {
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
-    let topic = which.stream.map(|name| rooms.queues.cursors().topic_for(&caller, vhost, &name)).transpose()?;
-    Ok(GatheredJson(rooms.queues.cursors().gather_cursors(&caller, topic.as_deref()).await))
+    let topic = which
+        .stream
+        .map(|name| rooms.queues.cursors().administration().topic_for(&caller, vhost, &name))
+        .transpose()?;
+    Ok(GatheredJson(rooms.queues.cursors().reports().gather_cursors(&caller, topic.as_deref()).await))
 }
 
 /// Returns a named cursor with its consumers
@@ -136,8 +139,9 @@ pub async fn describe_cursor(
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
 ) -> Result<Json<NamedCursorDetail>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Describe, names.at(&log))?;
-    Ok(Json(rooms.queues.cursors().cursor_detail(&cursor).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Describe, names.at(&log))?;
+    Ok(Json(administration.cursor_detail(&cursor).await?))
 }
 
 /// Shows the unread, pending and dead messages of a named cursor without consuming them
@@ -152,8 +156,9 @@ pub async fn peek_cursor(
     InQuery(which): InQuery<WhichCursorMessages>,
 ) -> Result<Json<Vec<CursorMessage>>, Problem> {
     let WhichCursorMessages { vhost, partition, from, limit } = which;
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
-    Ok(Json(rooms.queues.cursors().peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
+    Ok(Json(administration.peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
 }
 
 /// Creates a named cursor
@@ -170,8 +175,9 @@ pub async fn create_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(new): InBody<NewCursor>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(rooms.queues.cursors().create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(administration.create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
 }
 
 /// Changes the settings (rules) of a named cursor
@@ -188,8 +194,9 @@ pub async fn set_cursor_rules(
     InQuery(log): InQuery<WhichLog>,
     InBody(rules): InBody<CursorRules>,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, AlterConfigs, names.at(&log))?;
-    Ok(Json(rooms.queues.cursors().set_rules(&caller, &cursor, rules.set).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, AlterConfigs, names.at(&log))?;
+    Ok(Json(administration.set_rules(&caller, &cursor, rules.set).await?))
 }
 
 /// Moves a named cursor; pending messages stay pending
@@ -204,8 +211,9 @@ pub async fn seek_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(seek): InBody<CursorSeek>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(rooms.queues.cursors().move_cursor(&cursor, seek.to, seek.dry_run).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(administration.move_cursor(&cursor, seek.to, seek.dry_run).await?))
 }
 
 /// Marks the dead messages of a named cursor as unread, without affecting other cursors
@@ -222,14 +230,9 @@ pub async fn redrive_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(redrive): InBody<CursorRedrive>,
 ) -> Result<Json<CursorRedriven>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Read, names.at(&log))?;
-    Ok(Json(
-        rooms
-            .queues
-            .cursors()
-            .redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run)
-            .await?,
-    ))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
+    Ok(Json(administration.redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run).await?))
 }
 
 /// Deletes a named cursor with its consumers, pending messages and unsent dead letters; the records stay in the log
@@ -245,8 +248,9 @@ pub async fn delete_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<NamedCursorReport>, Problem> {
-    let cursor = rooms.queues.cursors().cursor_for(&caller, Delete, names.at(&log))?;
-    Ok(Json(rooms.queues.cursors().remove_cursor(&cursor, trial.dry_run).await?))
+    let administration = rooms.queues.cursors().administration();
+    let cursor = administration.cursor_for(&caller, Delete, names.at(&log))?;
+    Ok(Json(administration.remove_cursor(&cursor, trial.dry_run).await?))
 }
 
 impl From<CursorError> for Problem {

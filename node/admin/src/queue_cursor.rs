@@ -87,10 +87,11 @@ pub async fn cursor(
 ) -> Result<Json<CursorReport>, Problem> {
     let queue = find(&rooms, which.vhost.as_deref(), &queue)?;
     require_cursor(&queue)?;
-    let cursor = rooms.queues.cursors().cursor(&queue, which.from, PEEK_MAX).await?;
+    let reports = rooms.queues.cursors().reports();
+    let cursor = reports.cursor(&queue, which.from, PEEK_MAX).await?;
 
     let mut consumers = Vec::new();
-    for QueueConsumer { key, tag, connection, .. } in rooms.queues.cursors().consumers(&queue).await {
+    for QueueConsumer { key, tag, connection, .. } in reports.consumers(&queue).await {
         let held = cursor.messages.iter().filter(|message| message.holder == Some(key));
         let offsets = held.map(|message| message.peeked.offset).collect();
         consumers.push(Holder { tag, connection, unacked: cursor.held_by(key), offsets });

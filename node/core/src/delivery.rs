@@ -6,10 +6,12 @@ mod address;
 mod administration;
 mod components;
 mod consumer;
+mod context;
 mod dead_letters;
 mod delivery_size;
 mod dispatch;
 mod key_order;
+mod leases;
 mod maintenance;
 mod page;
 mod proposals;
@@ -26,24 +28,29 @@ mod supervisor;
 mod types;
 mod wait_queue;
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::GroupId;
 use model::controller::topology::{Arguments, Queue};
-use model::cursor::ackset::AckSet;
+use model::{GroupId, NodeId};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
-use self::queue::gateway::{Link, LinkKey};
+use self::components::LogRegistry;
+use self::consumer::advisories::AdvisoryListener;
+use self::context::{DeliveryContext, RequestHandler, Served, Work};
+use self::dispatch::Dispatcher;
 use self::served_log::{CURSOR, Handle};
+use self::supervisor::Supervisor;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
 use crate::message::{Content, Death};
+use crate::peer::link::Failure;
+use crate::rpc::queues::{Request, Response};
 
 pub use crate::rpc::cursors::{
     CursorBound, CursorDeliveries, CursorFigures, CursorMessage, CursorMessageState, ReachedBound, StringsState,
@@ -55,26 +62,31 @@ pub use crate::rpc::streams::{
 };
 pub use crate::rpc::streams::{IdleClaim, IdleMessage};
 pub use acquired::{Acquired, AcquiredRange};
-pub use address::{NamedCursor, StreamHandle};
-pub use administration::{CursorAddress, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail};
+pub use address::{NamedCursor, StreamHandle, digest};
+pub use administration::{
+    CursorAddress, CursorAdministration, CursorConsumer, CursorError, CursorMove, CursorRedriven, NamedCursorDetail,
+};
 pub use consumer::advisories::{Advisory, ConsumerEvent, Termination};
+pub use consumer::gateway::ConsumerGateway;
 pub use consumer::gateway::handover::Handover;
 pub use consumer::lease_renewal::HeldLeases;
 pub use maintenance::Offers;
 pub use page::{Page, StreamEntry};
-pub use queue::gateway::{GetResult, Subscription, require_cursor};
+pub use queue::gateway::{GetResult, QueueGateway, Subscription, require_cursor};
 pub use queue::quota::{Acknowledgers, MeteredCredit};
-pub use reader::gateway::ReaderPull;
 pub use reader::gateway::watchers::KnownReader;
+pub use reader::gateway::{ReaderGateway, ReaderPull};
+pub use reports::DeliveryReports;
 pub use reports::active_consumers::{BlockedRead, GroupConsumer};
 pub use reports::named_cursors::{LogReports, NamedCursorReport, ReportDepth};
 pub use reports::queue_view::QueueConsumer;
-pub use share_group::gateway::{AcquireRequest, ShareOutcome};
+pub use share_group::gateway::{ShareGroupGateway, ShareOutcome};
+pub use share_group::leader::fetch::AcquireRequest;
 pub use stream::gateway::keyed::FoundKey;
-pub use stream::gateway::{NewEntry, StreamError, digest};
+pub use stream::gateway::{NewEntry, StreamError, StreamGateway};
 pub use stream::subscription::{HeaderFilter, ReaderSpec, ReaderStart};
 pub use types::*;
-pub use wait_queue::gateway::LinePlace;
+pub use wait_queue::gateway::{LinePlace, WaitQueueGateway};
 
 /// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
 const STRAY: Duration = Duration::from_secs(10);
@@ -94,81 +106,150 @@ pub trait Topology: Send + Sync {
     fn delete(&self, queue: Arc<Queue>) -> BoxFuture<'_, bool>;
 }
 
-/// What the keeper is asked to do.
-enum Work {
-    Run(BoxFuture<'static, ()>),
-    /// Serve a partition that has no queue, since a gateway has asked for it.
-    Serve(GroupId),
-}
-
-/// A handle on this room; cheap to clone.
+/// Assembles the delivery components of a node, and gives access to them. Cheap to clone.
 #[derive(Clone)]
 pub struct Cursors(Arc<Inner>);
 
-/// This node's links and leader loops.
 struct Inner {
-    log: Log,
-    cluster: Cluster,
-    session: u64,
-    links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
-    leaders: Mutex<BTreeMap<GroupId, Arc<Handle>>>,
-    times: Mutex<reports::named_cursors::Times>,
-    key_places: key_order::KeyPlaces,
-    lines: wait_queue::gateway::Lines,
-    watched: reader::gateway::WatchedLogs,
-    blocked: reports::active_consumers::BlockedReads,
-    /// The places for the takes that are being given back.
-    giving_back: Semaphore,
+    context: DeliveryContext,
+    registry: LogRegistry,
+    dispatcher: Arc<Dispatcher>,
+    queues: QueueGateway,
+    streams: StreamGateway,
+    wait_queues: WaitQueueGateway,
+    consumers: ConsumerGateway,
+    readers: ReaderGateway,
+    share_groups: ShareGroupGateway,
+    reports: DeliveryReports,
+    administration: CursorAdministration,
     offers: watch::Sender<Offers>,
-    advisory_listener: Mutex<Option<mpsc::Sender<Advisory>>>,
-    work: mpsc::UnboundedSender<Work>,
-    begun: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
+    advisories: AdvisoryListener,
+    /// The supervisor takes this receiver when it starts.
+    work: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
 }
 
 impl Deref for Cursors {
     type Target = Base;
 
     fn deref(&self) -> &Base {
-        &self.0.log
+        &self.0.context
     }
 }
 
 impl Cursors {
     pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
-        let (work, begun) = mpsc::unbounded_channel();
+        let registry = LogRegistry::default();
+        // The context passes requests for its own node to the dispatcher, which needs the context in turn.
+        let mut built = None;
+        let dispatcher = Arc::new_cyclic(|handler: &Weak<Dispatcher>| {
+            let (context, work) = DeliveryContext::new(log, cluster, handler.clone());
+            let queues = QueueGateway::new(context.clone());
+            built = Some((context.clone(), queues.clone(), work));
+            Dispatcher::new(context, queues, registry.clone())
+        });
+        let (context, queues, work) = built.expect("`new_cyclic` calls its closure");
+
+        let streams = StreamGateway::new(context.clone(), queues.clone());
+        let consumers = ConsumerGateway::new(streams.clone());
+        let reports = DeliveryReports::new(context.clone(), registry.clone(), consumers.clone());
         Self(Arc::new(Inner {
-            log,
-            cluster,
-            session: rand::random(),
-            links: Mutex::default(),
-            leaders: Mutex::default(),
-            key_places: key_order::KeyPlaces::default(),
-            times: Mutex::default(),
-            lines: wait_queue::gateway::Lines::default(),
-            watched: reader::gateway::WatchedLogs::default(),
-            blocked: reports::active_consumers::BlockedReads::default(),
-            giving_back: Semaphore::new(consumer::gateway::handover::GIVEN_BACK_MAX),
+            wait_queues: WaitQueueGateway::new(streams.clone()),
+            readers: ReaderGateway::new(streams.clone()),
+            share_groups: ShareGroupGateway::new(streams.clone(), registry.clone()),
+            administration: CursorAdministration::new(streams.clone(), consumers.clone(), reports.clone()),
+            context,
+            registry,
+            dispatcher,
+            queues,
+            streams,
+            consumers,
+            reports,
             offers: watch::Sender::default(),
-            advisory_listener: Mutex::default(),
-            work,
-            begun: Mutex::new(Some(begun)),
+            advisories: AdvisoryListener::default(),
+            work: Mutex::new(Some(work)),
         }))
     }
 
-    /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
-    /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
+    pub fn queues(&self) -> &QueueGateway {
+        &self.0.queues
+    }
+
+    pub fn streams(&self) -> &StreamGateway {
+        &self.0.streams
+    }
+
+    pub fn wait_queues(&self) -> &WaitQueueGateway {
+        &self.0.wait_queues
+    }
+
+    pub fn consumers(&self) -> &ConsumerGateway {
+        &self.0.consumers
+    }
+
+    pub fn readers(&self) -> &ReaderGateway {
+        &self.0.readers
+    }
+
+    pub fn share_groups(&self) -> &ShareGroupGateway {
+        &self.0.share_groups
+    }
+
+    pub fn reports(&self) -> &DeliveryReports {
+        &self.0.reports
+    }
+
+    pub fn administration(&self) -> &CursorAdministration {
+        &self.0.administration
+    }
+
+    /// Runs the supervisor until the node stops.
+    pub(crate) async fn keep(self, topology: Arc<dyn Topology>) {
+        let work = self.0.work.lock().take();
+        let Some(mut work) = work else { return };
+        let Inner { queues, streams, registry, advisories, offers, .. } = &*self.0;
+        Supervisor::new(
+            topology,
+            queues.clone(),
+            streams.clone(),
+            registry.clone(),
+            advisories.clone(),
+            offers.clone(),
+        )
+        .run(&mut work)
+        .await;
+    }
+
+    /// Hands a task to the supervisor, which aborts it when the node stops. A panic ends the node.
     pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        let _stopping = self.0.work.send(Work::Run(self.tasks.finite(name, work)));
+        self.0.context.work(name, work);
     }
 
-    /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.
-    pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
-        self.work("orphaned publishes", publishes);
+    /// Sends a request about the log of `group`, to this node too.
+    pub(crate) fn send_request(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        request: Request,
+        parts: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>> {
+        self.0.context.send_request(to, group, request, parts)
     }
 
-    /// Reads the cursor of a queue as its replica here has it, for operators.
-    pub fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
-        let local = self.router.local(group)?;
-        local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
+    pub(crate) fn serve_request(&self, from: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Served {
+        self.0.dispatcher.serve_request(from, group, request, parts)
+    }
+
+    pub fn offers(&self) -> watch::Receiver<Offers> {
+        self.0.offers.subscribe()
+    }
+
+    /// The advisories of the logs that are led here. A later listener replaces an earlier one.
+    pub(crate) fn listen_for_advisories(&self) -> mpsc::Receiver<Advisory> {
+        self.0.advisories.listen_for_advisories()
+    }
+
+    /// How many consumers of this node wait for the cursor.
+    pub fn waiting_for(&self, cursor: &NamedCursor) -> usize {
+        self.0.wait_queues.waiting(cursor) + self.0.readers.waiting(cursor)
     }
 }

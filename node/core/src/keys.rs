@@ -12,8 +12,8 @@ use model::controller::topology::DEFAULT_VHOST;
 pub use self::deadlines::ExpireIf;
 pub use self::listing::KeyPage;
 pub use self::values::{NewString, SetOutcome, ValueTest};
-use crate::access::{Action, Caller, Describe, Forbidden, Permit, Write};
-use crate::delivery::{FoundKey, StreamError, StreamHandle};
+use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit, Write};
+use crate::delivery::{FoundKey, StreamError, StreamGateway, StreamHandle};
 use crate::queues::{KeyError, Queues};
 
 /// How often a change reads its key, while other clients' changes come between.
@@ -31,13 +31,26 @@ fn resource(key: &str) -> Resource<'_> {
     Resource::topic(key).in_vhost(DEFAULT_VHOST)
 }
 
-impl Queues {
+/// Serves the Redis commands on strings, and those on keys of any type; cheap to clone.
+#[derive(Clone)]
+pub struct Keys {
+    access: Access,
+    queues: Queues,
+    streams: StreamGateway,
+}
+
+impl Keys {
+    pub(crate) fn new(queues: Queues, access: Access) -> Self {
+        let streams = queues.cursors().streams().clone();
+        Self { access, queues, streams }
+    }
+
     /// The types of those keys that exist, in no order.
     pub async fn key_types(&self, caller: &Caller, keys: &[&str]) -> Result<Vec<KeyType>, KeyError> {
         let mut types = Vec::new();
         let mut others = Vec::new();
         for key in keys {
-            match self.stream_for(caller, Describe, key)? {
+            match self.queues.stream_for(caller, Describe, key)? {
                 Some(_) => types.push(KeyType::Stream),
                 None => others.push(*key),
             }
@@ -50,16 +63,16 @@ impl Queues {
     /// Refuses a command for streams if none of its keys is a stream, and one is a string on which the caller has the
     /// command's right.
     pub async fn refuse_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
-        if self.strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
+        if self.queues.strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
         }
-        keys.retain(|key| self.access().may(caller, right, &resource(key)));
+        keys.retain(|key| self.access.may(caller, right, &resource(key)));
         let found = self.find_strings(&keys, false).await?;
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
     }
 
-    /// As [`Self::stream_for`], for a command that changes strings too. So the right to write is enough for a key that
-    /// is no stream.
+    /// As [`Queues::stream_for`], for a command that changes strings too. So the right to write is enough for a key
+    /// that is no stream.
     pub fn stream_to_change<A: Action>(
         &self,
         caller: &Caller,
@@ -67,17 +80,17 @@ impl Queues {
         key: &str,
     ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
         if self.is_log(key) {
-            return self.stream_for(caller, action, key);
+            return self.queues.stream_for(caller, action, key);
         }
 
         // While the cluster watches, a caller with neither right is listed: for `write` if the key may be a string.
-        let has = |operation| self.access().has_rights(caller, operation, &resource(key));
-        let may_write = self.access().may(caller, Operation::Write, &resource(key));
-        if may_write && (has(Operation::Write) || (self.strings_log().is_some() && !has(A::OPERATION))) {
+        let has = |operation| self.access.has_rights(caller, operation, &resource(key));
+        let may_write = self.access.may(caller, Operation::Write, &resource(key));
+        if may_write && (has(Operation::Write) || (self.queues.strings_log().is_some() && !has(A::OPERATION))) {
             self.authorize_key(caller, Write, key)?;
             return Ok(None);
         }
-        self.stream_for(caller, action, key)
+        self.queues.stream_for(caller, action, key)
     }
 
     /// Deletes the strings among keys that [`Self::stream_to_change`] has passed, and returns their number. A missing
@@ -114,7 +127,7 @@ impl Queues {
     ) -> Result<Option<FoundKey>, KeyError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(string) = found.filter(|string| test.holds(Some(&string.value[..]))) else { return Ok(None) };
-            if let Some(is_deleted) = self.cursors().erase_found(&string).await? {
+            if let Some(is_deleted) = self.streams.erase_found(&string).await? {
                 return Ok(is_deleted.then_some(string));
             }
             found = self.find_string(key, test != ValueTest::Always).await?;
@@ -124,11 +137,11 @@ impl Queues {
 
     /// Whether the key names a stream, a queue or a topic.
     fn is_log(&self, key: &str) -> bool {
-        !matches!(self.stream(key), Ok(None))
+        !matches!(self.queues.stream(key), Ok(None))
     }
 
     fn authorize_key(&self, caller: &Caller, action: impl Action, key: &str) -> Result<(), Forbidden> {
-        self.access().authorize(caller, action, resource(key)).map(drop)
+        self.access.authorize(caller, action, resource(key)).map(drop)
     }
 
     async fn find_string(&self, key: &str, with_value: bool) -> Result<Option<FoundKey>, StreamError> {
@@ -137,7 +150,7 @@ impl Queues {
 
     /// One result for each key, or none at all in a cluster without strings.
     async fn find_strings(&self, keys: &[&str], with_values: bool) -> Result<Vec<Option<FoundKey>>, StreamError> {
-        let Some(log) = self.strings_log() else { return Ok(Vec::new()) };
-        Box::pin(self.cursors().find_keys(&log, keys, with_values)).await
+        let Some(log) = self.queues.strings_log() else { return Ok(Vec::new()) };
+        Box::pin(self.streams.find_keys(&log, keys, with_values)).await
     }
 }

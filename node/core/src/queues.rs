@@ -32,7 +32,6 @@ pub use crate::delivery::{
     PeekState, PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
     Subscription,
 };
-pub use crate::keys::{ExpireIf, KeyPage, KeyType, NewString, SetOutcome, ValueTest};
 pub use crate::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
 pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words, stream_config};

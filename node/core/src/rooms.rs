@@ -9,6 +9,7 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::config::ArchiveConfig;
 use crate::groups::Groups;
+use crate::keys::Keys;
 use crate::log::Log;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
@@ -23,6 +24,7 @@ pub struct Rooms {
     pub log: Log,
     pub groups: Groups,
     pub queues: Queues,
+    pub keys: Keys,
     pub cluster: Cluster,
     pub backups: Backups,
     pub archiver: Archiver,
@@ -37,12 +39,13 @@ impl Rooms {
         let cluster = Cluster::new(base, access.clone());
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
+        let keys = Keys::new(queues.clone(), access.clone());
         let backups = Backups::new(cluster.clone());
         let archiver = Archiver::new(cluster.clone(), backups.clone(), archive, stores);
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone(), archiver.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
-        Self { access, log, groups, queues, cluster, backups, archiver, monitor, subjects, shares }
+        Self { access, log, groups, queues, keys, cluster, backups, archiver, monitor, subjects, shares }
     }
 }
 

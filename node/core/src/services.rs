@@ -97,7 +97,7 @@ impl Services for NodeServices {
 }
 
 fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
-    let mut active = rooms.queues.cursors().active_consumers_here(of);
+    let mut active = rooms.queues.cursors().reports().active_consumers_here(of);
     for one in rooms.groups.active_members_here(of) {
         active.push(ActiveConsumer { log: one.log, id: digest(&[one.group.as_bytes(), one.member.as_bytes()]) });
     }
@@ -106,6 +106,7 @@ fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
 
 async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
     let Rooms { cluster, groups, queues, .. } = rooms;
+    let reports = queues.cursors().reports();
     Ok(match question {
         Question::HandOver { group, to } => {
             cluster.hand_over_here(group, to).await?;
@@ -151,20 +152,18 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::Transactions(Report(groups.answer_transactions(question.0).await.map_err(RemoteError::failed)?))
         }
 
-        Question::Queues(only) => Answered::Queues(queues.cursors().stats_here(only)),
-        Question::Channels(queue) => Answered::Channels(queues.cursors().channels_here(queue)),
+        Question::Queues(only) => Answered::Queues(reports.stats_here(only)),
+        Question::Channels(queue) => Answered::Channels(reports.channels_here(queue)),
         Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(rooms, log)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
-        Question::HotKey(queue) => Answered::HotKey(Report(queues.cursors().hot_key_here(queue).await?)),
-        Question::ReachedBounds => {
-            Answered::ReachedBounds(Report(queues.cursors().reached_bounds_with_keys_here().await))
-        }
+        Question::HotKey(queue) => Answered::HotKey(Report(reports.hot_key_here(queue).await?)),
+        Question::ReachedBounds => Answered::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await)),
         Question::Strings(log) => Answered::Strings(Report(queues.strings_state_here(log)?)),
         Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
 
-        Question::NamedCursors(of) => Answered::NamedCursors(Report(queues.cursors().logs_led_here(&of.0).await)),
+        Question::NamedCursors(of) => Answered::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
         Question::CursorMessages { log, name, from, count } => {
-            Answered::CursorMessages(Report(queues.cursors().messages_here(log, &name, from, count).await?))
+            Answered::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
         }
 
         Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.answer(question.0).await?)),
@@ -197,7 +196,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         }
 
         Request::Cursor { queue, from, count } => {
-            Response::Cursor(queues.cursors().cursor_here(queue, from, count).await?)
+            Response::Cursor(queues.cursors().reports().cursor_here(queue, from, count).await?)
         }
         Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
 

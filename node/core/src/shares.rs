@@ -150,7 +150,7 @@ impl Shares {
 
     /// The cursor of this name as its confirmed leader has it, whichever protocol has opened it.
     async fn view(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorView>, ShareError> {
-        match self.cursors().describe_cursor(&Permit::node(cursor.clone())).await {
+        match self.cursors().consumers().describe_cursor(&Permit::node(cursor.clone())).await {
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(None),
             view => Ok(Some(view?)),
         }

@@ -93,7 +93,8 @@ async fn deliver(
             break;
         }
         let permit = flow.permit(consumer)?;
-        let keep_in_use = || flow.client.cursors().keep_in_use(&permit, json::ms(consumer.config.inactive_threshold));
+        let keep_in_use =
+            || flow.client.cursors().consumers().keep_in_use(&permit, json::ms(consumer.config.inactive_threshold));
         let round = tokio::select! {
             biased;
             round = source.round(Demand { messages: count, bytes: None, may_wait: true }) => round,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use node_core::access::{Rate, Throttle};
-use node_core::delivery::{Cursors, HeldLeases};
+use node_core::delivery::{ConsumerGateway, HeldLeases};
 use node_core::listening::WriteBuffer;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -47,7 +47,7 @@ impl Quota {
     }
 
     /// Waits until the client may publish, and keeps its leases meanwhile. Returns false if the client has gone.
-    pub async fn pause(&self, cursors: &Cursors, output: &WriteBuffer) -> bool {
+    pub async fn pause(&self, consumers: &ConsumerGateway, output: &WriteBuffer) -> bool {
         let Self { throttle, leases, is_paused } = self;
         is_paused.send_replace(true);
         let began = Instant::now();
@@ -55,7 +55,7 @@ impl Quota {
         let is_here = loop {
             tokio::select! {
                 biased;
-                () = leases.due() => leases.renew(cursors).await,
+                () = leases.due() => leases.renew(consumers).await,
                 () = throttle.wait(Rate::Produce) => break true,
                 () = sleep_until(probe_at) => {
                     let wait = began.elapsed() + throttle.debt(Rate::Produce);

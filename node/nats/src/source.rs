@@ -60,7 +60,9 @@ impl<'a> Source<'a> {
     pub fn new(flow: &'a Flow<'a>, consumer: &'a Consumer, wants_rest: bool) -> Self {
         let kind = match &consumer.reader {
             Some(reader) => Kind::Reader(reader),
-            None => Kind::Cursor(flow.place.get_or_init(|| flow.client.cursors().line_place(&flow.cursor, wants_rest))),
+            None => Kind::Cursor(
+                flow.place.get_or_init(|| flow.client.cursors().wait_queues().line_place(&flow.cursor, wants_rest)),
+            ),
         };
         Self { flow, consumer, kind }
     }
@@ -76,9 +78,9 @@ impl<'a> Source<'a> {
         let permit = flow.permit(self.consumer)?;
         let news = async {
             match &self.kind {
-                Kind::Cursor(place) => flow.client.cursors().wait_turn(&permit, place, seen).await,
+                Kind::Cursor(place) => flow.client.cursors().wait_queues().wait_turn(&permit, place, seen).await,
                 Kind::Reader(reader) => {
-                    flow.client.cursors().wait_reader(&permit, reader).await;
+                    flow.client.cursors().readers().wait_reader(&permit, reader).await;
                     Ok(())
                 }
             }
@@ -100,16 +102,17 @@ impl<'a> Source<'a> {
         }
         let permit = flow.permit(self.consumer)?;
         let expires_ms = json::ms(self.consumer.config.inactive_threshold);
+        let consumers = flow.client.cursors().consumers();
         // A pull that ends at once is a use too.
         if expires_ms.is_some() {
-            flow.client.cursors().note_in_use(&permit).await?;
+            consumers.note_in_use(&permit).await?;
         }
         tokio::select! {
             biased;
             () = flow.unwanted() => Ok(false),
             () = expired => Ok(false),
             () = flow.client.quota.wait_to_take() => Ok(true),
-            gone = flow.client.cursors().keep_in_use(&permit, expires_ms), if expires_ms.is_some() => Err(gone),
+            gone = consumers.keep_in_use(&permit, expires_ms), if expires_ms.is_some() => Err(gone),
         }
     }
 
@@ -139,7 +142,8 @@ impl<'a> Source<'a> {
 
         let mut handover = self.handover();
         let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
-        let (page, leased) = client.cursors().pull(&permit, take, fit, consumer.digest, place, &handover).await?;
+        let consumers = client.cursors().consumers();
+        let (page, leased) = consumers.pull(&permit, take, fit, consumer.digest, place, &handover).await?;
         if client.quota.limits_writes()
             && consumer.config.acks.ack_policy != AckPolicy::None
             && let Ok(leases) = consumer.leases()
@@ -170,9 +174,9 @@ impl<'a> Source<'a> {
 
         if consumer.yields_name {
             // A durable consumer may have replaced this one while the client was behind.
-            Box::pin(client.cursors().settle_generation(&permit, consumer.generation, &receipts)).await?;
+            Box::pin(consumers.settle_generation(&permit, consumer.generation, &receipts)).await?;
         } else if !receipts.is_empty() {
-            client.cursors().settle_leases(&permit, &receipts).await?;
+            consumers.settle_leases(&permit, &receipts).await?;
         }
         if !leased.dead.is_empty() {
             let delivery_limit = json::limit(consumer.config.acks.max_deliver).unwrap_or(0);
@@ -186,7 +190,7 @@ impl<'a> Source<'a> {
         let flow = self.flow;
         let (take, fit) = self.request(demand, reserved.bytes);
         let permit = flow.permit(self.consumer)?;
-        let (page, leased, pull) = flow.client.cursors().pull_reader(&permit, reader, take, fit).await?;
+        let (page, leased, pull) = flow.client.cursors().readers().pull_reader(&permit, reader, take, fit).await?;
 
         let mut sender = PageSender::new(flow, self.consumer);
         sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await?;
@@ -218,7 +222,7 @@ impl<'a> Source<'a> {
         if self.consumer.ephemeral.is_some() {
             *carried = Carried::default();
         }
-        let mut handover = self.flow.client.cursors().handover();
+        let mut handover = self.flow.client.cursors().consumers().handover();
         handover.carry(carried.receipts.clone());
         handover
     }

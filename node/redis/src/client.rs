@@ -12,6 +12,7 @@ use node_core::access::{
 };
 use node_core::cluster::RegisteredConnection;
 use node_core::delivery::{Cursors, Handover, NamedCursor, StreamHandle};
+use node_core::keys::Keys;
 use node_core::queues::Queues;
 use node_core::subjects::{ChannelSession, Subjects};
 use parking_lot::Mutex;
@@ -82,6 +83,10 @@ impl Client {
 
     pub fn queues(&self) -> &Queues {
         &self.shared.rooms.queues
+    }
+
+    pub fn keys(&self) -> &Keys {
+        &self.shared.rooms.keys
     }
 
     pub fn cursors(&self) -> &Cursors {

@@ -12,6 +12,7 @@ use node_core::access::Access;
 use node_core::base::Base;
 use node_core::cluster::Cluster;
 use node_core::config;
+use node_core::keys::Keys;
 use node_core::listening::{Budget, ClientListener};
 use node_core::metrics::ListenerLabel;
 use node_core::queues::Queues;
@@ -45,6 +46,7 @@ const BLOCK_ENTRIES: u64 = 100;
 pub struct Rooms {
     pub access: Access,
     pub queues: Queues,
+    pub keys: Keys,
     pub cluster: Cluster,
     pub subjects: Subjects,
 }
@@ -52,7 +54,13 @@ pub struct Rooms {
 /// This protocol's entry of [`node_core::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, extras, budget, listener, stop } = context;
-    let rooms = Rooms { access: rooms.access, queues: rooms.queues, cluster: rooms.cluster, subjects: rooms.subjects };
+    let rooms = Rooms {
+        access: rooms.access,
+        queues: rooms.queues,
+        keys: rooms.keys,
+        cluster: rooms.cluster,
+        subjects: rooms.subjects,
+    };
     Box::pin(serve(rooms, extras.redis, budget, listener, stop))
 }
 

@@ -119,7 +119,7 @@ impl Job {
                 Verb::XLen | Verb::XInfoGroups | Verb::XInfoConsumers | Verb::XPending => Operation::Describe,
                 _ => Operation::Read,
             };
-            Box::pin(client.queues().refuse_strings(&client.caller(), right, Words(keys).names()?)).await?;
+            Box::pin(client.keys().refuse_strings(&client.caller(), right, Words(keys).names()?)).await?;
         }
         Ok(())
     }

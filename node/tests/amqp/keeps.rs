@@ -182,7 +182,8 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
 
     let rooms = node.rooms();
     let queue = rooms.queues.queue("/", "jobs").expect("declared");
-    let room = || rooms.queues.cursors().read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
+    let reports = rooms.queues.cursors().reports();
+    let room = || reports.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
     let mut batch = BatchBuilder::new(Compression::None);
     (0..100).for_each(|_| batch.push(1, None, None));
     let batches = vec![batch.build().expect("small"); 200];
@@ -192,7 +193,7 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
             AppendRequest { partition, batches: batches.clone(), begin: None, timeout: Duration::from_secs(60) };
         rooms.log.append(request).await.expect("records without times need no room");
         until("the surplus", async || {
-            let ready = rooms.queues.cursors().counts(&queue).await.ok()?.ready;
+            let ready = rooms.queues.cursors().queues().counts(&queue).await.ok()?.ready;
             (ready == 10 || room() == 0).then_some(())
         })
         .await;
@@ -212,8 +213,7 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
         client.send(1, basic::Ack { delivery_tag, multiple: false }).await;
     }
 
-    let floor =
-        || rooms.queues.cursors().read_cursor(queue.partition_group, |cursor| cursor.state().floor).unwrap_or(0);
+    let floor = || reports.read_cursor(queue.partition_group, |cursor| cursor.state().floor).unwrap_or(0);
     let mut reader = Frames::channel(&node).await;
     reader.ask(1, basic::Consume { queue: short("graves"), no_ack: true, ..Default::default() }).await;
     until("dead letters to leave", async || (floor() > 100).then_some(())).await;

@@ -51,7 +51,15 @@ fn log(node: &Node) -> StreamHandle {
 /// The Raft index that the bucket's leader has applied.
 async fn entries(node: &Node) -> u64 {
     let stream = Permit::node(log(node));
-    node.rooms().queues.cursors().read(&stream, ReadRange::tail(RangeBound::END, 0)).await.unwrap().seen.applied
+    node.rooms()
+        .queues
+        .cursors()
+        .streams()
+        .read(&stream, ReadRange::tail(RangeBound::END, 0))
+        .await
+        .unwrap()
+        .seen
+        .applied
 }
 
 #[tokio::test(flavor = "multi_thread")]

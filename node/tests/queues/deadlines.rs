@@ -20,26 +20,26 @@ async fn a_stream_expires_by_its_last_renewal_and_a_new_leader_counts_on() {
     let stream = create(nodes[0].rooms(), "chat").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
     let (leader, rooms) = (leader.id, other.rooms().clone());
-    let cursors = rooms.queues.cursors();
+    let streams = rooms.queues.cursors().streams();
     let described = Permit::node(stream.clone());
     let deletable = Permit::node(stream);
 
     let queue = StreamHandle::of_queue(declare(&rooms, "jobs", Arguments::default()).await);
-    let refused = cursors.renew_stream(&Permit::node(queue), Lifetime::default(), Some(1)).await;
+    let refused = streams.renew_stream(&Permit::node(queue), Lifetime::default(), Some(1)).await;
     assert!(matches!(refused, Err(StreamError::Kind(_))), "{refused:?}");
 
-    assert_eq!(cursors.stream_lifetime(&described).await, Ok(Lifetime::default()));
-    assert_eq!(cursors.renew_stream(&deletable, Lifetime::default(), Some(3_000)).await, Ok(true));
-    let first = cursors.stream_lifetime(&described).await.expect("a lifetime");
+    assert_eq!(streams.stream_lifetime(&described).await, Ok(Lifetime::default()));
+    assert_eq!(streams.renew_stream(&deletable, Lifetime::default(), Some(3_000)).await, Ok(true));
+    let first = streams.stream_lifetime(&described).await.expect("a lifetime");
     assert!(first.left_ms.is_some_and(|ms| ms <= 3_000), "{first:?}");
     let renewed = Instant::now();
-    assert_eq!(cursors.renew_stream(&deletable, first, Some(TTL.as_millis() as i64)).await, Ok(true));
-    assert_eq!(cursors.renew_stream(&deletable, first, Some(1)).await, Ok(false));
+    assert_eq!(streams.renew_stream(&deletable, first, Some(TTL.as_millis() as i64)).await, Ok(true));
+    assert_eq!(streams.renew_stream(&deletable, first, Some(1)).await, Ok(false));
 
     sleep_until(renewed + LED).await;
     let place = nodes.iter().position(|node| node.id == leader).expect("the leader");
     nodes.remove(place).running.kill().await;
     until("the deletion", || async { matches!(rooms.queues.stream("chat"), Ok(None)).then_some(()) }).await;
     assert!((TTL..TTL + LED).contains(&renewed.elapsed()), "{:?}", renewed.elapsed());
-    assert_eq!(cursors.stream_lifetime(&described).await, Err(StreamError::Deleted));
+    assert_eq!(streams.stream_lifetime(&described).await, Err(StreamError::Deleted));
 }

@@ -65,8 +65,9 @@ pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Que
 }
 
 pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
-    let outcomes =
-        texts.into_iter().map(|text| rooms.queues.cursors().publish_to(Permit::node(queue.clone()), message(&text)));
+    let outcomes = texts
+        .into_iter()
+        .map(|text| rooms.queues.cursors().queues().publish_to(Permit::node(queue.clone()), message(&text)));
     for outcome in join_all(outcomes.collect::<Vec<_>>()).await {
         outcome.expect("a confirmed message");
     }
@@ -89,6 +90,7 @@ impl Consumer {
         let subscription = rooms
             .queues
             .cursors()
+            .queues()
             .consume(&Permit::node(queue.clone()), spec(credit), told)
             .await
             .expect("a subscription");
@@ -162,24 +164,17 @@ async fn messages_come_in_order_and_back_to_their_places() {
     };
     assert_eq!((later.offset, later.redelivered, later.failures), (1, true, 1));
     drop(one);
+    let queues = rooms.queues.cursors().queues();
     // A consumer that subscribes before all messages are requeued would get later messages first.
-    until("all back", || async {
-        rooms.queues.cursors().counts(&queue).await.ok().filter(|counts| counts.unacked == 0)
-    })
-    .await;
+    until("all back", || async { queues.counts(&queue).await.ok().filter(|counts| counts.unacked == 0) }).await;
     let mut two = Consumer::of(rooms, &queue, 100).await;
-    let counts =
-        until("all", || async { rooms.queues.cursors().counts(&queue).await.ok().filter(|counts| counts.ready == 0) })
-            .await;
+    let counts = until("all", || async { queues.counts(&queue).await.ok().filter(|counts| counts.ready == 0) }).await;
     assert_eq!(counts.consumers, 1);
     let rest = two.take(counts.unacked as usize).await;
     assert_eq!(text(&rest[0]), "0");
     assert!(rest[0].redelivered && rest.is_sorted_by_key(|delivered| delivered.offset));
     rest.iter().for_each(|delivered| two.settle(delivered, Verdict::Accept));
-    until("an empty queue", || async {
-        rooms.queues.cursors().counts(&queue).await.ok().filter(|counts| counts.unacked == 0)
-    })
-    .await;
+    until("an empty queue", || async { queues.counts(&queue).await.ok().filter(|counts| counts.unacked == 0) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -200,7 +195,7 @@ async fn any_node_is_a_gateway() {
         consumer.settle(&delivered, Verdict::Accept);
     }
     let counts = until("an end", || async {
-        other.rooms().queues.cursors().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        other.rooms().queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -235,7 +230,7 @@ async fn a_new_leader_lets_consumers_keep_what_they_hold() {
     eprintln!("all was delivered {:?} after the leader went", began.elapsed());
     held[5..].iter().for_each(|delivered| holds.settle(delivered, Verdict::Accept));
     let counts = until("an end", || async {
-        gateway.rooms().queues.cursors().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        gateway.rooms().queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -252,8 +247,9 @@ async fn messages_wait_expire_and_come_by_priority() {
     let late = says(PublishOptions { delay_ms: Some(400), ..PublishOptions::default() }, "late");
     let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
     let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
+    let queues = rooms.queues.cursors().queues();
     for message in [message("plain"), late, short, high] {
-        rooms.queues.cursors().publish_to(Permit::node(queue.clone()), message).await.expect("confirmed");
+        queues.publish_to(Permit::node(queue.clone()), message).await.expect("confirmed");
     }
     sleep(Duration::from_millis(100)).await;
     let mut consumer = Consumer::of(rooms, &queue, 1).await;
@@ -264,8 +260,7 @@ async fn messages_wait_expire_and_come_by_priority() {
         consumer.settle(&delivered, Verdict::Accept);
     }
     assert_eq!(came, ["high", "plain", "late"]);
-    let counts =
-        until("an end", || async { rooms.queues.cursors().counts(&queue).await.ok().filter(|c| c.unacked == 0) }).await;
+    let counts = until("an end", || async { queues.counts(&queue).await.ok().filter(|c| c.unacked == 0) }).await;
     assert_eq!((counts.ready, counts.delayed, counts.dead_pending), (0, 0, 0));
 }
 
@@ -276,31 +271,29 @@ async fn full_queues_drop_or_refuse() {
     let bounded = Arguments { max_length: Some(3), ..Arguments::default() };
     let drops = declare(rooms, "drops", bounded.clone()).await;
     publish(rooms, &drops, numbers(0..10)).await;
-    until("three", || async { rooms.queues.cursors().counts(&drops).await.ok().filter(|counts| counts.ready == 3) })
-        .await;
+    let queues = rooms.queues.cursors().queues();
+    until("three", || async { queues.counts(&drops).await.ok().filter(|counts| counts.ready == 3) }).await;
     let mut consumer = Consumer::of(rooms, &drops, 9).await;
     assert_eq!(texts(&consumer.take(3).await), numbers(7..10));
     let overflow = model::controller::topology::Overflow::RejectPublish;
     let refuses = declare(rooms, "refuses", Arguments { overflow, ..bounded }).await;
     publish(rooms, &refuses, numbers(0..3)).await;
     assert_eq!(
-        rooms.queues.cursors().publish_to(Permit::node(refuses.clone()), message("one too many")).await,
+        queues.publish_to(Permit::node(refuses.clone()), message("one too many")).await,
         Err(PublishError::Rejected)
     );
     let readable = Permit::node(refuses.clone());
-    assert_eq!(rooms.queues.cursors().purge(&readable).await, Ok(3));
+    assert_eq!(queues.purge(&readable).await, Ok(3));
     publish(rooms, &refuses, numbers(3..4)).await;
-    let got = rooms.queues.cursors().get(&readable).await.expect("an answer").expect("a message");
+    let got = queues.get(&readable).await.expect("an answer").expect("a message");
     assert_eq!((text(&got.delivered), got.remaining), ("3".to_owned(), 0));
-    assert!(rooms.queues.cursors().get(&readable).await.expect("an answer").is_none());
+    assert!(queues.get(&readable).await.expect("an answer").is_none());
     drop(got);
-    let again = until("it back", || async { rooms.queues.cursors().get(&readable).await.expect("an answer") }).await;
+    let again = until("it back", || async { queues.get(&readable).await.expect("an answer") }).await;
     assert!(again.delivered.redelivered);
     again.subscription.settle(again.delivered.offset, Verdict::Accept);
     drop(again);
-    let empty =
-        until("an end", || async { rooms.queues.cursors().counts(&refuses).await.ok().filter(|c| c.unacked == 0) })
-            .await;
+    let empty = until("an end", || async { queues.counts(&refuses).await.ok().filter(|c| c.unacked == 0) }).await;
     assert_eq!(empty.ready, 0);
 }
 
@@ -352,9 +345,10 @@ async fn dead_letters_arrive_once_with_their_history() {
         }
         mourner.hears_nothing().await;
     }
-    let counts =
-        until("an end", || async { rooms.queues.cursors().counts(&queue).await.ok().filter(|c| c.dead_pending == 0) })
-            .await;
+    let counts = until("an end", || async {
+        rooms.queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.dead_pending == 0)
+    })
+    .await;
     assert_eq!((counts.ready, counts.unacked), (0, 0));
 }
 
@@ -373,7 +367,8 @@ async fn queues_end_by_their_own_rules() {
     drop(second);
     until("its end", || async { rooms.queues.queue("/", "brief").is_none().then_some(()) }).await;
     let (told, _events) = mpsc::channel(1);
-    let refused = rooms.queues.cursors().consume(&Permit::node(queue.clone()), self::spec(1), told).await;
+    let queues = rooms.queues.cursors().queues();
+    let refused = queues.consume(&Permit::node(queue.clone()), self::spec(1), told).await;
     assert_eq!(refused.err(), Some(ConsumeError::NotFound));
 
     let idle = declare(rooms, "idle", Arguments { expires_ms: Some(2_000), ..Arguments::default() }).await;
@@ -386,7 +381,7 @@ async fn queues_end_by_their_own_rules() {
     let limited = Arguments { expires_ms: Some(2_000), max_length_bytes: Some(100), ..Arguments::default() };
     let fed = declare(rooms, "fed", limited).await;
     until("its end, since publishing is no use", || async {
-        let published = rooms.queues.cursors().publish_to(Permit::node(fed.clone()), message("more")).await;
+        let published = queues.publish_to(Permit::node(fed.clone()), message("more")).await;
         (published == Err(PublishError::NotFound)).then_some(())
     })
     .await;
@@ -396,10 +391,7 @@ async fn queues_end_by_their_own_rules() {
     rooms.queues.delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
     let heard = timeout(PATIENCE, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
-    assert_eq!(
-        rooms.queues.cursors().publish_to(Permit::node(gone.clone()), message("late")).await,
-        Err(PublishError::NotFound)
-    );
+    assert_eq!(queues.publish_to(Permit::node(gone.clone()), message("late")).await, Err(PublishError::NotFound));
 }
 
 /// A publish to an exchange is reported as lost only if a queue that still exists did not get the message.
@@ -412,7 +404,7 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
         publish(rooms, &queue, ["first".to_owned()]).await;
         let refused = async |node: &Node| loop {
             if let Err(error) =
-                node.rooms().queues.cursors().publish_to(Permit::node(queue.clone()), message("again")).await
+                node.rooms().queues.cursors().queues().publish_to(Permit::node(queue.clone()), message("again")).await
             {
                 return error;
             }
@@ -435,6 +427,7 @@ async fn any_node_tells_how_a_queue_stands() {
     rooms
         .queues
         .cursors()
+        .queues()
         .publish_to(
             Permit::node(queue.clone()),
             says(PublishOptions { delay_ms: Some(60_000), ..PublishOptions::default() }, "late"),
@@ -447,26 +440,27 @@ async fn any_node_tells_how_a_queue_stands() {
     consumer.take(4).await;
     // The committed state and the leader's counts are updated one after the other, so wait for both.
     let dropped = |stats: &QueueStats| stats.dead.rejected == 1 && stats.counts.ready == 5;
-    let stats = until("one dead", || async { rooms.queues.cursors().queue_stats(&queue).await.filter(dropped) }).await;
+    let reports = rooms.queues.cursors().reports();
+    let stats = until("one dead", || async { reports.queue_stats(&queue).await.filter(dropped) }).await;
     let counts = stats.counts;
     assert_eq!((counts.unacked, counts.delayed, counts.consumers, counts.dead_pending), (4, 1, 1, 0));
     assert_eq!((stats.dead.all(), stats.traffic.published), (1, 11));
     assert_eq!((stats.traffic.delivered, stats.traffic.redelivered), (5, 0));
     sleep(Duration::from_millis(50)).await;
-    let all = rooms.queues.cursors().all_queue_stats().await;
+    let all = reports.all_queue_stats().await;
     let oldest = all[&queue.partition_group].counts.oldest_unacked_ms.expect("the consumer holds four");
     assert!((50..15_000).contains(&oldest), "{oldest} ms");
 
     until("a rate", || async {
         publish(&rooms, &queue, numbers(0..1)).await;
-        rooms.queues.cursors().queue_stats(&queue).await.filter(|stats| stats.traffic.publish_rate > 0.1)
+        reports.queue_stats(&queue).await.filter(|stats| stats.traffic.publish_rate > 0.1)
     })
     .await;
     drop(consumer);
     let free = |stats: &QueueStats| stats.counts.unacked == 0 && stats.counts.oldest_unacked_ms.is_none();
-    let before = until("all back", || async { rooms.queues.cursors().queue_stats(&queue).await.filter(free) }).await;
+    let before = until("all back", || async { reports.queue_stats(&queue).await.filter(free) }).await;
     let leader = leader.id;
     nodes.retain(|node| node.id != leader);
-    let after = until("another leader", || async { rooms.queues.cursors().queue_stats(&queue).await }).await;
+    let after = until("another leader", || async { reports.queue_stats(&queue).await }).await;
     assert_eq!((after.counts.ready, after.dead), (before.counts.ready, before.dead), "replicated counts stay");
 }

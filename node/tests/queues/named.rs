@@ -29,14 +29,15 @@ pub async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
     let writer = &Caller::owner();
     let entry =
         NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
-    let appended = rooms.queues.cursors().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
+    let appended =
+        rooms.queues.cursors().streams().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
     appended.await.expect("a stored record");
 }
 
 #[tokio::test]
 async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
     let node = start().await;
-    let cursors = node.rooms().queues.cursors();
+    let consumers = node.rooms().queues.cursors().consumers();
     let stream = create(node.rooms(), "orders").await;
     for _ in 0..3 {
         append(node.rooms(), &stream, "eu").await;
@@ -47,13 +48,13 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
         let leases = Leases { subjects: vec![subject.to_owned()], pending_max: 10, ..Leases::default() };
         let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
         let cursor = Permit::node(stream.cursor(subject));
-        async move { cursors.open_with(&cursor, CursorStart::Offset(0), rules, None).await.expect("a new cursor") }
+        async move { consumers.open_with(&cursor, CursorStart::Offset(0), rules, None).await.expect("a new cursor") }
     });
     join_all(openings).await;
 
     let mut views = Vec::new();
     for subject in subjects {
-        views.push(cursors.describe_cursor(&Permit::node(stream.cursor(subject))).await.expect("a view"));
+        views.push(consumers.describe_cursor(&Permit::node(stream.cursor(subject))).await.expect("a view"));
     }
     assert_eq!(views[2].generation, views[3].generation, "one entry creates both");
     assert_eq!(Vec::from_iter(views.iter().map(|view| view.unread)), [3, 0, 0, 0]);
@@ -62,22 +63,22 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
 #[tokio::test]
 async fn a_take_that_gets_no_answer_is_given_back() {
     let node = start().await;
-    let cursors = node.rooms().queues.cursors();
+    let consumers = node.rooms().queues.cursors().consumers();
     let stream = create(node.rooms(), "jobs").await;
     append(node.rooms(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
-    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+    consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
 
     let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
-    let abandoned = cursors.handover();
+    let abandoned = consumers.handover();
     node.disk.set_fsync(SILENCE * 3, SILENCE * 3);
-    let _unanswered = timeout(SILENCE, cursors.take(&cursor, take.clone(), &abandoned)).await;
+    let _unanswered = timeout(SILENCE, consumers.take(&cursor, take.clone(), &abandoned)).await;
     node.disk.set_fsync(Duration::ZERO, Duration::ZERO);
     drop(abandoned);
 
-    let handover = cursors.handover();
+    let handover = consumers.handover();
     until("the message", || async {
-        let page = cursors.take(&cursor, take.clone(), &handover).await.ok()?;
+        let page = consumers.take(&cursor, take.clone(), &handover).await.ok()?;
         (page.entries.len() == 1).then_some(())
     })
     .await;
@@ -86,7 +87,7 @@ async fn a_take_that_gets_no_answer_is_given_back() {
 #[tokio::test]
 async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receipts() {
     let node = start().await;
-    let cursors = node.rooms().queues.cursors();
+    let consumers = node.rooms().queues.cursors().consumers();
     let stream = create(node.rooms(), "jobs").await;
     append(node.rooms(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
@@ -95,12 +96,12 @@ async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receip
     let protocol_config = r#"{"config": {"ack_policy": "none"}, "yields_name": true}"#.to_owned();
     let leases = Leases { expires_ms: Some(600_000), protocol_config, ..Leases::default() };
     let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
-    cursors.open_with(&cursor, CursorStart::Offset(0), rules, None).await.expect("a reader");
-    let reader = cursors.describe_cursor(&seen).await.expect("a view").generation;
-    cursors.open_group(&cursor, CursorStart::Offset(0)).await.expect("a group");
+    consumers.open_with(&cursor, CursorStart::Offset(0), rules, None).await.expect("a reader");
+    let reader = consumers.describe_cursor(&seen).await.expect("a view").generation;
+    consumers.open_group(&cursor, CursorStart::Offset(0)).await.expect("a group");
 
     let receipts = [Receipt { offset: 0, deliveries: 1, verdict: LeaseVerdict::Accept }];
-    assert_eq!(cursors.settle_generation(&cursor, reader, &receipts).await, Err(StreamRefusal::NoCursor.into()));
+    assert_eq!(consumers.settle_generation(&cursor, reader, &receipts).await, Err(StreamRefusal::NoCursor.into()));
 }
 
 /// Kills all nodes but the one with this id.
@@ -116,26 +117,27 @@ async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_ta
     let stream = create(nodes[0].rooms(), "idle").await;
     let leader = leader_and_other(&nodes, stream.queue()).await.0;
     let rooms = leader.rooms().clone();
-    let cursors = rooms.queues.cursors();
+    let consumers = rooms.queues.cursors().consumers();
+    let streams = rooms.queues.cursors().streams();
     let cursor = Permit::node(stream.cursor("workers"));
-    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+    consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
 
     let log = Permit::node(stream);
     let trim = TrimRequest { keep: TrimStrategy::Newest(0), as_of: None, block: 1, limit: None };
     let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
     let of = ClaimTarget::Scan { from: Id::ZERO, count: 1, looks: 1 };
     let claim = ClaimRequest { consumer: "ann".to_owned(), of, terms: Terms::default() };
-    let handover = cursors.handover();
-    assert_eq!(cursors.trim(&log, trim).await, Ok(0));
-    assert!(cursors.take(&cursor, take.clone(), &handover).await.expect("a page").entries.is_empty());
-    assert!(cursors.claim(&cursor, claim.clone(), &handover).await.expect("an answer").0.messages.is_empty());
+    let handover = consumers.handover();
+    assert_eq!(streams.trim(&log, trim).await, Ok(0));
+    assert!(consumers.take(&cursor, take.clone(), &handover).await.expect("a page").entries.is_empty());
+    assert!(consumers.claim(&cursor, claim.clone(), &handover).await.expect("an answer").0.messages.is_empty());
 
     let id = leader.id;
     let _alone = leave_alone(nodes, id).await;
     let (trimmed, taken, claimed) = tokio::join!(
-        timeout(SILENCE, cursors.trim(&log, trim)),
-        timeout(SILENCE, cursors.take(&cursor, take, &handover)),
-        timeout(SILENCE, cursors.claim(&cursor, claim, &handover)),
+        timeout(SILENCE, streams.trim(&log, trim)),
+        timeout(SILENCE, consumers.take(&cursor, take, &handover)),
+        timeout(SILENCE, consumers.claim(&cursor, claim, &handover)),
     );
     assert!(trimmed.is_err() && taken.is_err() && claimed.is_err(), "{trimmed:?} {taken:?} {claimed:?}");
 }
@@ -146,15 +148,14 @@ async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
     let queue = declare(nodes[0].rooms(), "idle", Arguments::default()).await;
     let leader = leader_and_other(&nodes, &queue).await.0;
     let rooms = leader.rooms().clone();
-    let cursors = rooms.queues.cursors();
+    let queues = rooms.queues.cursors().queues();
     let readable = Permit::node(queue.clone());
-    assert!(cursors.get(&readable).await.expect("an answer").is_none());
-    assert_eq!(cursors.counts(&queue).await.expect("counts").ready, 0);
+    assert!(queues.get(&readable).await.expect("an answer").is_none());
+    assert_eq!(queues.counts(&queue).await.expect("counts").ready, 0);
 
     let id = leader.id;
     let _alone = leave_alone(nodes, id).await;
-    let (got, counted) =
-        tokio::join!(timeout(SILENCE, cursors.get(&readable)), timeout(SILENCE, cursors.counts(&queue)));
+    let (got, counted) = tokio::join!(timeout(SILENCE, queues.get(&readable)), timeout(SILENCE, queues.counts(&queue)));
     assert!(got.is_err() && counted.is_err(), "{got:?} {counted:?}");
 }
 
@@ -164,20 +165,20 @@ async fn the_next_leader_knows_when_a_consumer_last_asked_in_vain() {
     let stream = create(nodes[0].rooms(), "polled").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
     let (leader, rooms) = (leader.id, other.rooms().clone());
-    let cursors = rooms.queues.cursors();
+    let consumers = rooms.queues.cursors().consumers();
     let cursor = Permit::node(stream.cursor("workers"));
-    cursors.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
-    cursors.add_consumer(&cursor, "ann").await.expect("a new consumer");
+    consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
+    consumers.add_consumer(&cursor, "ann").await.expect("a new consumer");
 
     let described = Permit::node(stream.cursor("workers"));
-    let added_ms = cursors.consumers_of(&described).await.expect("consumers")[0].seen_ms;
+    let added_ms = consumers.consumers_of(&described).await.expect("consumers")[0].seen_ms;
     for _ in 0..3 {
         let take = TakeRequest { consumer: "ann".to_owned(), count: 1 };
-        cursors.take(&cursor, take, &cursors.handover()).await.expect("a page");
+        consumers.take(&cursor, take, &consumers.handover()).await.expect("a page");
         sleep(Duration::from_millis(700)).await;
     }
 
     let place = nodes.iter().position(|node| node.id == leader).expect("the leader");
     nodes.remove(place).running.kill().await;
-    assert!(cursors.consumers_of(&described).await.expect("consumers")[0].seen_ms > added_ms);
+    assert!(consumers.consumers_of(&described).await.expect("consumers")[0].seen_ms > added_ms);
 }

@@ -22,7 +22,7 @@ async fn declare_ordered(node: &Node, name: &str, arguments: Arguments) -> Arc<Q
         queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
     .await;
-    until("an open queue", || async { queues.cursors().counts(&queue).await.ok() }).await;
+    until("an open queue", || async { queues.cursors().queues().counts(&queue).await.ok() }).await;
     queue
 }
 
@@ -55,8 +55,10 @@ async fn dead_letters_and_redriven_messages_keep_their_key() {
         let delivered = consumer.next().await;
         consumer.settle(&delivered, Verdict::Reject(Reason::Rejected));
     }
-    until("both letters", || async { rooms.queues.cursors().counts(&failed).await.ok().filter(|it| it.ready == 2) })
-        .await;
+    until("both letters", || async {
+        rooms.queues.cursors().queues().counts(&failed).await.ok().filter(|it| it.ready == 2)
+    })
+    .await;
     let redriven = rooms.queues.redrive(&Caller::owner(), &Permit::node(failed.clone()), None, 2, None).await;
     assert_eq!(redriven.expect("a redrive").moved, 2);
 
@@ -76,7 +78,8 @@ async fn more_delayed_messages_than_a_window_has_places_stop_no_other_key() {
     let queue = declare_ordered(&node, "mail", Arguments::default()).await;
     let tomorrow = PublishOptions { delay_ms: Some(86_400_000), ..PublishOptions::default() };
     for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
-        let publish = |_| rooms.queues.cursors().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
+        let publish =
+            |_| rooms.queues.cursors().queues().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
         let outcomes = join_all((0..KEY_READ_MAX).map(publish)).await;
         assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     }
@@ -106,8 +109,9 @@ async fn three_hot_keys_are_a_warning_until_their_messages_are_gone() {
     for part in ["queue hot", r#""a""#, r#""b""#, r#""c""#] {
         assert!(what.contains(part), "{what}");
     }
-    assert!(rooms.queues.cursors().hot_key(&queue).await.is_some());
-    assert_eq!(rooms.queues.cursors().reached_bounds_here().len(), 1);
+    let reports = rooms.queues.cursors().reports();
+    assert!(reports.hot_key(&queue).await.is_some());
+    assert_eq!(reports.reached_bounds_here().len(), 1);
 
     rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
     until("the end of the warning", || async { warning().await.is_none().then_some(()) }).await;

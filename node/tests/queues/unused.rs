@@ -42,7 +42,8 @@ async fn pause(node: &Node, group: GroupId) -> Pause {
 }
 
 fn has_deletion_mark(node: &Node, queue: &Queue) -> bool {
-    let backoff = node.rooms().queues.cursors().read_cursor(queue.partition_group, |cursor| cursor.config().backoff);
+    let backoff =
+        node.rooms().queues.cursors().reports().read_cursor(queue.partition_group, |cursor| cursor.config().backoff);
     backoff.flatten().is_some_and(|backoff| backoff.first_ms < 0)
 }
 
@@ -58,7 +59,7 @@ async fn a_declaration_waits_for_the_deletion_and_creates_a_new_queue() {
         let consumer = Consumer::of(rooms, &old, 1).await;
         let paused = pause(&node, old.partition_group).await;
         drop(consumer);
-        let is_closed = || rooms.queues.cursors().queues_led_here(Some(old.partition_group)).is_empty();
+        let is_closed = || rooms.queues.cursors().reports().queues_led_here(Some(old.partition_group)).is_empty();
         until("a closed queue", || async { is_closed().then_some(()) }).await;
 
         let mut declaring = pin!(declare_once(rooms, spec));
@@ -90,7 +91,7 @@ async fn a_new_leader_serves_nothing_while_the_deletion_of_its_predecessor_is_in
     until("the new leader", || async { replica(successor, queue.partition_group).filter(raft::Group::knows_end) })
         .await;
 
-    let cursors = successor.rooms().queues.cursors();
+    let queues = successor.rooms().queues.cursors().queues();
     let readable = Permit::node(queue.clone());
     let (events, _received) = mpsc::channel(1);
     let resume = async move {
@@ -98,10 +99,10 @@ async fn a_new_leader_serves_nothing_while_the_deletion_of_its_predecessor_is_in
         drop(pauses);
     };
     let (counted, got, consumed, published, ()) = tokio::join!(
-        cursors.counts(&queue),
-        cursors.get(&readable),
-        cursors.consume(&readable, spec(1), events),
-        cursors.publish_to(Permit::node(queue.clone()), message("late")),
+        queues.counts(&queue),
+        queues.get(&readable),
+        queues.consume(&readable, spec(1), events),
+        queues.publish_to(Permit::node(queue.clone()), message("late")),
         resume,
     );
     for error in [counted.err(), got.err(), consumed.err()] {
@@ -122,9 +123,9 @@ async fn a_declaration_renews_an_auto_delete_queue_that_waits_for_its_dead_lette
     let queue = declare_once(nodes[0].rooms(), spec.clone()).await;
 
     let rooms = leader_and_other(&nodes, &queue).await.1.rooms();
-    let cursors = rooms.queues.cursors();
+    let queues = rooms.queues.cursors().queues();
     let has_letters = async |count: u64| {
-        let counts = cursors.counts(&queue).await.expect("the queue exists");
+        let counts = queues.counts(&queue).await.expect("the queue exists");
         (counts.dead_pending == count).then_some(())
     };
     publish(rooms, &queue, numbers(0..1)).await;
@@ -136,7 +137,7 @@ async fn a_declaration_renews_an_auto_delete_queue_that_waits_for_its_dead_lette
 
     assert_eq!(declare_once(rooms, spec).await, queue);
     publish(rooms, &queue, numbers(1..2)).await;
-    cursors.purge(&Permit::node(target)).await.expect("room for the dead letter");
+    queues.purge(&Permit::node(target)).await.expect("room for the dead letter");
     until("the departure of the dead letter", || has_letters(0)).await;
     Consumer::of(rooms, &queue, 1).await.next().await;
     until("the deletion", || async { rooms.queues.queue("/", "jobs").is_none().then_some(()) }).await;

@@ -183,11 +183,11 @@ async fn cursors_are(calls: &RoomCalls, group: &'static str, is_wanted: CursorTe
 }
 
 async fn look(rooms: Rooms, name: &'static str, is_wanted: CursorTest) -> bool {
-    let cursors = rooms.queues.cursors();
+    let administration = rooms.queues.cursors().administration();
     for index in 0..PHOTOS.partitions {
         let address = CursorAddress { vhost: DEFAULT_VHOST, stream: PHOTOS.name, partition: Some(index), name };
-        let Ok(cursor) = cursors.cursor_for(&Caller::owner(), Describe, address) else { return false };
-        match Box::pin(cursors.cursor_detail(&cursor)).await {
+        let Ok(cursor) = administration.cursor_for(&Caller::owner(), Describe, address) else { return false };
+        match Box::pin(administration.cursor_detail(&cursor)).await {
             Ok(detail) if is_wanted(Some(&detail)) => {}
             Err(CursorError::Missing(_)) if is_wanted(None) => {}
             _ => return false,

@@ -127,10 +127,11 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
 async fn set_rules(rooms: Rooms, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
     let owner = Caller::owner();
     let address = CursorAddress { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
-    let Ok(cursor) = rooms.queues.cursors().cursor_for(&owner, AlterConfigs, address) else { return false };
+    let administration = rooms.queues.cursors().administration();
+    let Ok(cursor) = administration.cursor_for(&owner, AlterConfigs, address) else { return false };
 
     let rules = rules.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    rooms.queues.cursors().set_rules(&owner, &cursor, rules).await.is_ok()
+    administration.set_rules(&owner, &cursor, rules).await.is_ok()
 }
 
 /// Reads the stream and its dead letters until nothing is left to do.

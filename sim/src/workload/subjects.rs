@@ -7,7 +7,7 @@ use futures::FutureExt;
 use model::controller::topology::DEFAULT_VHOST;
 use model::subject;
 use node_core::access::{Permit, Read};
-use node_core::delivery::{Cursors, RangeBound, ReadRange, StreamEntry, StreamHandle};
+use node_core::delivery::{RangeBound, ReadRange, StreamEntry, StreamGateway, StreamHandle};
 use node_core::rooms::Rooms;
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -42,16 +42,16 @@ pub async fn compare(calls: &RoomCalls, history: &SharedHistory, stream: &str, r
 }
 
 async fn note_difference(rooms: &Rooms, name: &str, search: Search, difference: &OnceLock<String>) -> Option<()> {
-    let cursors = rooms.queues.cursors();
+    let streams = rooms.queues.cursors().streams();
     let stream = Permit::node(StreamHandle::of_queue(rooms.queues.queue(DEFAULT_VHOST, name)?));
     let scan = ReadRange::tail(RangeBound::START, SCANNED_MAX);
 
-    let before = read_all(cursors, &stream, scan, None).await?;
+    let before = read_all(streams, &stream, scan, None).await?;
     let span = 0..before.last()?.position.offset + 1;
     let pattern = if search.is_wide { "*.>".to_owned() } else { before[0].subject(name).into_owned() };
     let searched = ReadRange { count: FOUND_MAX, backwards: search.backwards, ..scan.within(&span) };
-    let found = read_all(cursors, &stream, searched, Some(pattern.as_str())).await?;
-    let after = read_all(cursors, &stream, scan.within(&span), None).await?;
+    let found = read_all(streams, &stream, searched, Some(pattern.as_str())).await?;
+    let after = read_all(streams, &stream, scan.within(&span), None).await?;
 
     let [before, after] = [before, after].map(|entries| {
         let matching = entries.iter().filter(|entry| subject::matches(&pattern, &entry.subject(name)));
@@ -67,7 +67,7 @@ async fn note_difference(rooms: &Rooms, name: &str, search: Search, difference: 
 
 /// Without a pattern, the leader reads the log and no index.
 async fn read_all(
-    cursors: &Cursors,
+    streams: &StreamGateway,
     stream: &Permit<Read, StreamHandle>,
     mut span: ReadRange,
     pattern: Option<&str>,
@@ -76,8 +76,8 @@ async fn read_all(
     loop {
         span.confirmed = true;
         let page = match pattern {
-            Some(pattern) => Box::pin(cursors.search(stream, span, pattern)).await.ok()?,
-            None => Box::pin(cursors.read(stream, span)).await.ok()?,
+            Some(pattern) => Box::pin(streams.search(stream, span, pattern)).await.ok()?,
+            None => Box::pin(streams.read(stream, span)).await.ok()?,
         };
         entries.extend(page.entries);
         if page.left == 0 {

@@ -166,11 +166,12 @@ impl Channel {
         let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
             return self.cancel(tag);
         };
+        let queue_gateway = queues.cursors().queues();
         let is_last =
-            queue.spec.auto_delete && queues.cursors().counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
+            queue.spec.auto_delete && queue_gateway.counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
         self.cancel(tag);
         if is_last {
-            queues.cursors().is_deleted_within(&queue, DELETED_WITHIN).await;
+            queue_gateway.is_deleted_within(&queue, DELETED_WITHIN).await;
         }
     }
 

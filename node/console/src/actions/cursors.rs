@@ -41,8 +41,13 @@ fn page_of_cursor(request: &Request) -> String {
 
 async fn redrive(request: &Request) -> Result<Step> {
     let limit = request.number("count")?.unwrap_or(u64::MAX);
-    let redriven =
-        request.rooms.queues.cursors().redrive_cursor(&request.cursor(Read)?, limit, !request.is_confirmed()).await?;
+    let redriven = request
+        .rooms
+        .queues
+        .cursors()
+        .administration()
+        .redrive_cursor(&request.cursor(Read)?, limit, !request.is_confirmed())
+        .await?;
     let CursorRedriven { revived, stayed } = redriven;
     let messages = counted(revived, "dead message");
     if request.is_confirmed() {
@@ -59,7 +64,8 @@ async fn redrive(request: &Request) -> Result<Step> {
 async fn seek(request: &Request) -> Result<Step> {
     let cursor = request.cursor(Read)?;
     let to = request.position("position")?.in_cursor().map_err(Failure::invalid)?;
-    let moved = request.rooms.queues.cursors().move_cursor(&cursor, to, !request.is_confirmed()).await?;
+    let moved =
+        request.rooms.queues.cursors().administration().move_cursor(&cursor, to, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Moved {} to offset {}.", cursor.name, moved.offset), page_of_cursor(request)));
     }
@@ -78,7 +84,7 @@ async fn seek(request: &Request) -> Result<Step> {
 async fn delete(request: &Request) -> Result<Step> {
     let cursor = request.cursor(Delete)?;
     let noun = EntryForm::of(cursor.stream.queue().kind()).map_or("cursor", EntryForm::cursor_noun);
-    let was = request.rooms.queues.cursors().remove_cursor(&cursor, !request.is_confirmed()).await?;
+    let was = request.rooms.queues.cursors().administration().remove_cursor(&cursor, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Deleted {noun} {} of {}.", was.name, was.stream), url("consumers", &[])));
     }

@@ -59,7 +59,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
     if !request.is_confirmed() {
-        let wanted = wanted.min(request.rooms.queues.cursors().counts(&queue).await?.ready);
+        let wanted = wanted.min(request.rooms.queues.cursors().queues().counts(&queue).await?.ready);
         let targets = match &to {
             Some(to) => html! { p { "All messages are sent to " (queue_link(to)) "." } },
             None => origins(request, &queue, wanted).await?,
@@ -134,7 +134,7 @@ async fn seek(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let log = request.rooms.queues.plan_seek(&queue, position).await?;
         let skipped =
-            if log.offset == log.end { request.rooms.queues.cursors().counts(&queue).await?.ready } else { 0 };
+            if log.offset == log.end { request.rooms.queues.cursors().queues().counts(&queue).await?.ready } else { 0 };
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages will not be delivered." }
@@ -153,8 +153,9 @@ async fn seek(request: &Request) -> Result<Step> {
 async fn purge(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     require_cursor(&queue)?;
+    let queues = request.rooms.queues.cursors().queues();
     if !request.is_confirmed() {
-        let counts = request.rooms.queues.cursors().counts(&queue).await?;
+        let counts = queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");
         // Messages that wait for a transaction count as delayed, and stay.
         let up_to = if counts.delayed > 0 { "up to " } else { "" };
@@ -162,6 +163,6 @@ async fn purge(request: &Request) -> Result<Step> {
             format!("Deletes {up_to}{dropped}. Unacknowledged messages ({}) are not deleted.", count(counts.unacked));
         return Ok(Step::Warning(paragraph(message)));
     }
-    let dropped = request.rooms.queues.cursors().purge(&queue).await?;
+    let dropped = queues.purge(&queue).await?;
     Ok(Step::Done(format!("Dropped {}.", counted(dropped, "message")), queue_url("queue", &queue)))
 }

@@ -21,11 +21,12 @@ const MESSAGES: usize = 15;
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let NamedCursorDetail { cursor, consumers } = request.rooms.queues.cursors().cursor_detail(&named).await?;
+    let administration = request.rooms.queues.cursors().administration();
+    let NamedCursorDetail { cursor, consumers } = administration.cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
     let kind = named.stream.queue().kind();
     let peeked = match request.rooms.access.authorize_quietly(&request.caller, Read, named.into_inner()) {
-        Some(readable) => Some(request.rooms.queues.cursors().peek_cursor(&readable, from, MESSAGES + 1).await),
+        Some(readable) => Some(administration.peek_cursor(&readable, from, MESSAGES + 1).await),
         None => None,
     };
 

@@ -31,7 +31,7 @@ const MESSAGES: usize = 15;
 const DEAD: &str = "Dead";
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let all_stats = request.rooms.queues.cursors().all_queue_stats().await;
+    let all_stats = request.rooms.queues.cursors().reports().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
     let image = request.rooms.image();
     let matches = request.filter();
@@ -97,16 +97,17 @@ pub async fn one(request: &Request) -> Result<Page> {
 
     let from = request.number("from")?.unwrap_or(0);
     let permit = request.rooms.access.authorize_quietly(&request.caller, Read, queue.clone());
+    let reports = request.rooms.queues.cursors().reports();
     let cursor = async {
         match &permit {
-            Some(queue) => request.rooms.queues.cursors().cursor_with_records(queue, from, MESSAGES + 1).await,
-            None => request.rooms.queues.cursors().cursor(&queue, from, 0).await,
+            Some(queue) => reports.cursor_with_records(queue, from, MESSAGES + 1).await,
+            None => reports.cursor(&queue, from, 0).await,
         }
     };
     let (report, cursor, consumers, charts) = tokio::join!(
         request.rooms.queues.queue_report(&queue),
         cursor,
-        request.rooms.queues.cursors().consumers(&queue),
+        reports.consumers(&queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let mut targets = Vec::new();
@@ -161,7 +162,7 @@ pub async fn one(request: &Request) -> Result<Page> {
 async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
         request.rooms.queues.queue_report(queue),
-        request.rooms.queues.cursors().consumers(queue),
+        request.rooms.queues.cursors().reports().consumers(queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
@@ -198,7 +199,8 @@ fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
 
 /// A notice for each of the dead-letter queues in which messages are ready.
 async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
-    let stats = join_all(targets.iter().map(|target| request.rooms.queues.cursors().queue_stats(target))).await;
+    let stats =
+        join_all(targets.iter().map(|target| request.rooms.queues.cursors().reports().queue_stats(target))).await;
     html! {
         @for (target, stats) in targets.iter().zip(stats) {
             @if let Some(ready @ 1..) = stats.filter(|_| !target.is_stream()).map(|stats| stats.counts.ready) {

@@ -69,8 +69,10 @@ pub async fn page(request: &Request) -> Result<Page> {
         return Ok(Page::still("search", "Search", html! {}, body));
     }
     let rooms = &request.rooms;
-    let (groups, cursors) =
-        tokio::join!(rooms.groups.gather_groups(), rooms.queues.cursors().gather_cursors(&request.caller, None));
+    let (groups, cursors) = tokio::join!(
+        rooms.groups.gather_groups(),
+        rooms.queues.cursors().reports().gather_cursors(&request.caller, None)
+    );
 
     let image = rooms.image();
     let mut search = Search { wanted: wanted.to_lowercase(), found: Vec::new() };

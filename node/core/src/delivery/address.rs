@@ -6,8 +6,10 @@ use model::controller::security::{Operation, Resource, Right};
 use model::controller::topology::Queue;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
+use sha2::{Digest, Sha256};
 
 use crate::access::{Guarded, Permit, on_log, on_stream};
+use crate::rpc::streams::{Call, CursorCall};
 
 /// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
 #[derive(Clone, Debug)]
@@ -55,6 +57,12 @@ impl StreamHandle {
     }
 }
 
+impl NamedCursor {
+    pub(crate) fn call(&self, call: CursorCall) -> Call {
+        Call::Cursor(self.name.clone(), call)
+    }
+}
+
 impl Guarded for StreamHandle {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         on_log(&self.0, operation, image)
@@ -69,4 +77,15 @@ impl Guarded for NamedCursor {
         rights.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
         rights
     }
+}
+
+/// Half a SHA-256. Each word comes with its length, so that no two lists of words have the same bytes.
+pub fn digest(words: &[&[u8]]) -> u128 {
+    let mut hash = Sha256::new();
+    for word in words {
+        hash.update((word.len() as u64).to_be_bytes());
+        hash.update(word);
+    }
+    let whole: [u8; 32] = hash.finalize().into();
+    whole.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
 }

@@ -11,11 +11,13 @@ use model::stream::{ConsumerView, NamedCursorView, StreamRefusal};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::context::DeliveryContext;
 use super::reports::named_cursors::{NamedCursorReport, figures};
+use super::{ConsumerGateway, DeliveryReports, StreamGateway};
 use crate::access::{Action, AlterConfigs, Caller, Delete, Describe, Forbidden, Permit, Read};
 use crate::base::AskError;
 use crate::config::units::Whence;
-use crate::delivery::{CursorStart, Cursors, NamedCursor, RangeBound, ReadRange, SeekTo, StreamError, StreamHandle};
+use crate::delivery::{CursorStart, NamedCursor, RangeBound, ReadRange, SeekTo, StreamError, StreamHandle};
 use crate::rpc::cursors::CursorMessage;
 use crate::rpc::requests::CursorMessages;
 
@@ -89,18 +91,31 @@ pub struct CursorRedriven {
     pub stayed: BTreeMap<String, u64>,
 }
 
-impl Cursors {
+/// The operations on named cursors that the admin API and the console offer.
+#[derive(Clone)]
+pub struct CursorAdministration {
+    context: DeliveryContext,
+    streams: StreamGateway,
+    consumers: ConsumerGateway,
+    reports: DeliveryReports,
+}
+
+impl CursorAdministration {
+    pub(crate) fn new(streams: StreamGateway, consumers: ConsumerGateway, reports: DeliveryReports) -> Self {
+        Self { context: streams.context().clone(), streams, consumers, reports }
+    }
+
     /// The topic of a stream or a queue, or else the topic of this name. Only a caller that may describe it learns
     /// whether it exists.
     pub fn topic_for(&self, caller: &Caller, vhost: &str, name: &str) -> Result<Arc<Topic>, CursorError> {
         let topic = self.topic_behind(vhost, name);
         let name = topic.as_ref().map_or(name, |topic| &topic.name);
-        self.0.cluster.access().authorize(caller, Describe, Resource::topic(name))?;
+        self.context.cluster().access().authorize(caller, Describe, Resource::topic(name))?;
         topic
     }
 
     fn topic_behind(&self, vhost: &str, name: &str) -> Result<Arc<Topic>, CursorError> {
-        let image = self.image();
+        let image = self.context.image();
         let topic = match image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name)) {
             Some(queue) => image.topic_by_id(queue.topic),
             None if vhost == DEFAULT_VHOST => image.topic(name).filter(|topic| !topic.is_internal()),
@@ -119,7 +134,7 @@ impl Cursors {
         if !(1..=CURSOR_NAME_BYTES_MAX).contains(&address.name.len()) {
             return Err(CursorError::Invalid(format!("a cursor name must be 1 to {CURSOR_NAME_BYTES_MAX} bytes long")));
         }
-        let access = self.0.cluster.access();
+        let access = self.context.cluster().access();
         match self.stream_at(address) {
             Ok(stream) => Ok(access.authorize(caller, action, stream.cursor(address.name))?),
             Err(absent) => {
@@ -141,7 +156,7 @@ impl Cursors {
                 return Err(CursorError::Invalid(why));
             }
         };
-        let stream = StreamHandle::of_partition(&self.image(), &topic, PartitionIndex(index));
+        let stream = StreamHandle::of_partition(&self.context.image(), &topic, PartitionIndex(index));
         stream.ok_or_else(|| CursorError::Missing(format!("{name} has no partition {index}")))
     }
 
@@ -149,8 +164,8 @@ impl Cursors {
         &self,
         cursor: &Permit<Describe, NamedCursor>,
     ) -> Result<NamedCursorDetail, CursorError> {
-        let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
-        let consumers = self.consumers_of(cursor).await.map_err(|error| cursor.failed(error))?;
+        let report = self.reports.report(cursor).await?.ok_or_else(|| cursor.missing())?;
+        let consumers = self.consumers.consumers_of(cursor).await.map_err(|error| cursor.failed(error))?;
         let shown = |view: ConsumerView| {
             let ConsumerView { name, pending, seen_ms, active_ms } = view;
             CursorConsumer { name, pending, seen_ms, active_ms }
@@ -166,7 +181,8 @@ impl Cursors {
         count: usize,
     ) -> Result<Vec<CursorMessage>, CursorError> {
         let log = cursor.stream.group();
-        let messages = self.ask_leader(log, CursorMessages { log, name: cursor.name.clone(), from, count }).await?;
+        let messages =
+            self.context.ask_leader(log, CursorMessages { log, name: cursor.name.clone(), from, count }).await?;
         messages.ok_or_else(|| cursor.missing())
     }
 
@@ -176,7 +192,7 @@ impl Cursors {
         at: SeekTo,
     ) -> Result<CursorMove, CursorError> {
         let planned = self.plan_move(cursor, at).await?;
-        self.open(cursor, CursorStart::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
+        self.consumers.open(cursor, CursorStart::Offset(planned.offset)).await.map_err(|error| cursor.failed(error))?;
         Ok(planned)
     }
 
@@ -200,7 +216,10 @@ impl Cursors {
             return Ok(moved);
         }
 
-        self.seek_cursor(cursor, CursorStart::Offset(moved.offset)).await.map_err(|error| cursor.failed(error))?;
+        self.consumers
+            .seek_cursor(cursor, CursorStart::Offset(moved.offset))
+            .await
+            .map_err(|error| cursor.failed(error))?;
         if before.rules.leases.is_some_and(|leases| !leases.subjects.is_empty()) {
             moved.unread_after = self.existing(cursor).await?.unread;
         }
@@ -216,7 +235,11 @@ impl Cursors {
             SeekTo::TimeMs(time) => RangeBound::TimeMs(time),
         };
         let span = ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) };
-        let page = self.read(&Permit::node(cursor.stream.clone()), span).await.map_err(|error| cursor.failed(error))?;
+        let page = self
+            .streams
+            .read(&Permit::node(cursor.stream.clone()), span)
+            .await
+            .map_err(|error| cursor.failed(error))?;
 
         let checked = Whence::At(to).check_end("stream", cursor.stream.name(), page.seen.next);
         checked.map_err(|past| CursorError::Refused(past.to_string()))?;
@@ -236,7 +259,10 @@ impl Cursors {
                 cursor.name
             )));
         }
-        self.configure(caller, cursor, changes.into_iter().collect()).await.map_err(|error| cursor.failed(error))?;
+        self.consumers
+            .configure(caller, cursor, changes.into_iter().collect())
+            .await
+            .map_err(|error| cursor.failed(error))?;
         Ok(self.existing(cursor).await?.rules.named())
     }
 
@@ -253,7 +279,7 @@ impl Cursors {
         let wanted = limit.min(view.revivable);
         let mut revived = if dry_run { wanted } else { 0 };
         while revived < wanted {
-            match self.revive(cursor, wanted - revived).await.map_err(|error| cursor.failed(error))? {
+            match self.consumers.revive(cursor, wanted - revived).await.map_err(|error| cursor.failed(error))? {
                 0 => break,
                 more => revived += more,
             }
@@ -288,7 +314,7 @@ impl Cursors {
         cursor: &Permit<Delete, NamedCursor>,
         dry_run: bool,
     ) -> Result<NamedCursorReport, CursorError> {
-        let report = self.report(cursor).await?.ok_or_else(|| cursor.missing())?;
+        let report = self.reports.report(cursor).await?.ok_or_else(|| cursor.missing())?;
         if report.share {
             return Err(CursorError::Refused(format!(
                 "{} is a share group: delete it with `flotilla group rm`, or reset its offsets with `flotilla group \
@@ -297,13 +323,13 @@ impl Cursors {
             )));
         }
         if !dry_run {
-            self.close(cursor).await.map_err(|error| cursor.failed(error))?;
+            self.consumers.close(cursor).await.map_err(|error| cursor.failed(error))?;
         }
         Ok(report)
     }
 
     async fn existing(&self, cursor: &NamedCursor) -> Result<NamedCursorView, CursorError> {
-        self.describe_cursor(&Permit::node(cursor.clone())).await.map_err(|error| cursor.failed(error))
+        self.consumers.describe_cursor(&Permit::node(cursor.clone())).await.map_err(|error| cursor.failed(error))
     }
 }
 

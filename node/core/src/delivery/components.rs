@@ -1,41 +1,85 @@
-//! The part of a log's handle that the loops of its stream and its named cursors share.
-use std::sync::atomic::{AtomicI64, AtomicU64};
+//! Builds the components that serve one log, and lists the logs that this node serves.
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use futures::future::BoxFuture;
+use model::GroupId;
+use parking_lot::Mutex;
 
-use super::consumer::cache::LeaderCache;
-use super::proposals::Turns;
-use super::reader::leader::roster::Roster;
-use super::wait_queue::leader::Lines;
-use crate::log_limit::LogLimit;
+use super::consumer::advisories::AdvisoryListener;
+use super::consumer::leader::ConsumerLeader;
+use super::maintenance::Maintenance;
+use super::proposals::Result;
+use super::queue::leader::LeadershipHooks;
+use super::reader::leader::ReaderLeader;
+use super::served_log::Handle;
+use super::share_group::leader::ShareGroupLeader;
+use super::stream::gateway::StreamGateway;
+use super::stream::leader::StreamLeader;
+use super::subject_index::SubjectIndex;
+use super::wait_queue::leader::WaitQueues;
 
-#[derive(Default)]
-pub(crate) struct NamedHandle {
-    pub turns: Turns,
-    pub lines: Lines,
-    cache: Mutex<LeaderCache>,
-    /// Notified when a named cursor may have dead letters to send.
-    pub has_letters: Notify,
-    /// By name, the topics that do not take a share group's dead letters.
-    pub unfit_targets: LogLimit,
-    /// Notified when the log's need for maintenance may have changed.
-    pub needs_maintenance: Notify,
-    /// Notified when a consumer has asked and got nothing.
-    pub has_seen: Notify,
-    /// The records that readers and named cursors have got since the last sample.
-    pub records_read: AtomicU64,
-    /// The offset below which this replica's index of subjects has every record.
-    pub index_reach: AtomicI64,
-    pub roster: Mutex<Roster>,
-    /// Notified when a gateway has told what it has sent of a reader.
-    pub has_notes: Notify,
-    /// Held from the choice of delete markers until their records are removed.
-    pub expiring: tokio::sync::Mutex<()>,
+/// The components of one served log. Each component depends only on those listed before it.
+pub(crate) struct LogComponents {
+    pub(crate) log: Arc<Handle>,
+    pub(crate) index: Arc<SubjectIndex>,
+    pub(crate) stream: Arc<StreamLeader>,
+    pub(crate) wait_queues: Arc<WaitQueues>,
+    pub(crate) consumers: Arc<ConsumerLeader>,
+    pub(crate) readers: Arc<ReaderLeader>,
+    pub(crate) share_groups: Arc<ShareGroupLeader>,
+    pub(crate) maintenance: Maintenance,
 }
 
-impl NamedHandle {
-    pub fn cache(&self) -> MutexGuard<'_, LeaderCache> {
-        self.cache.lock()
+impl LogComponents {
+    pub(crate) fn new(log: Arc<Handle>, streams: StreamGateway, advisories: AdvisoryListener) -> Self {
+        let index = Arc::new(SubjectIndex::new(log.clone()));
+        let stream = Arc::new(StreamLeader::new(log.clone(), index.clone(), streams));
+        let wait_queues = Arc::new(WaitQueues::new(log.clone()));
+        let consumers =
+            Arc::new(ConsumerLeader::new(log.clone(), index.clone(), stream.clone(), wait_queues.clone(), advisories));
+        let readers = Arc::new(ReaderLeader::new(log.clone(), index.clone(), stream.clone()));
+        let share_groups = Arc::new(ShareGroupLeader::new(log.clone(), wait_queues.clone(), consumers.clone()));
+        let maintenance =
+            Maintenance::new(log.clone(), stream.clone(), consumers.clone(), readers.clone(), share_groups.clone());
+        Self { log, index, stream, wait_queues, consumers, readers, share_groups, maintenance }
+    }
+}
+
+impl LeadershipHooks for LogComponents {
+    fn reset_caches(&self) {
+        self.stream.reset_cache();
+        self.consumers.reset_cache();
+        self.share_groups.reset_cache();
+    }
+
+    fn give_rules(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.maintenance.give_rules())
+    }
+}
+
+/// The logs that this node serves, as leader or as follower. Only the supervisor adds and removes logs.
+#[derive(Clone, Default)]
+pub(crate) struct LogRegistry(Arc<Mutex<BTreeMap<GroupId, Arc<LogComponents>>>>);
+
+impl LogRegistry {
+    pub(crate) fn get(&self, group: GroupId) -> Option<Arc<LogComponents>> {
+        self.0.lock().get(&group).cloned()
+    }
+
+    /// All logs in the order of their groups, or only the log of one group.
+    pub(crate) fn list(&self, only: Option<GroupId>) -> Vec<Arc<LogComponents>> {
+        match only {
+            Some(group) => self.get(group).into_iter().collect(),
+            None => self.0.lock().values().cloned().collect(),
+        }
+    }
+
+    pub(crate) fn insert(&self, group: GroupId, components: Arc<LogComponents>) {
+        self.0.lock().insert(group, components);
+    }
+
+    pub(crate) fn remove(&self, group: GroupId) {
+        self.0.lock().remove(&group);
     }
 }

@@ -1,7 +1,6 @@
 //! Redis consumer groups and JetStream consumers.
 pub(crate) mod activity;
 pub(crate) mod advisories;
-pub(crate) mod cache;
 pub(crate) mod filter;
 pub(crate) mod gateway;
 pub(crate) mod leader;

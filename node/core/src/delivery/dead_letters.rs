@@ -12,10 +12,11 @@ use model::cursor::ackset::{AckSet, Command, CursorId, Sending};
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
 
-pub(crate) use self::named_cursor::{keeps_letters, share_target};
+pub(crate) use self::named_cursor::{keeps_letters, send_named_letters, share_target};
 pub(crate) use self::queue::OfQueue;
 use super::records::Visible;
-use super::{CURSOR, Cursors, Handle, PublishOptions, STRAY};
+use super::served_log::{CURSOR, Handle};
+use super::{PublishOptions, STRAY};
 use crate::rpc::queues::{DeadLetter, Request, Response};
 
 /// The pauses after failed rounds.
@@ -56,121 +57,114 @@ pub(crate) trait Outbox {
     fn letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)>;
 }
 
-impl Cursors {
-    pub(crate) async fn round(&self, handle: &Handle, mut outbox: impl Outbox + Send + Sync) -> Round {
-        let mut round = Round::default();
-        round.failed = !outbox.can_address() || self.resolve(handle, &mut outbox, &mut round.commands).await.is_none();
+pub(crate) async fn round(handle: &Handle, mut outbox: impl Outbox + Send + Sync) -> Round {
+    let mut round = Round::default();
+    round.failed = !outbox.can_address() || resolve(handle, &mut outbox, &mut round.commands).await.is_none();
 
-        for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
-            if self.is_gone(handle, outbox.number(), target) {
-                let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
-                if letters > 0 {
-                    tracing::warn!(
-                        queue = handle.queue.name,
-                        letters,
-                        "dropping dead letters because their target queue or topic no longer exists"
-                    );
-                }
-                round.commands.push(Command::ForgetTarget(target));
-                continue;
+    for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
+        if is_gone(handle, outbox.number(), target) {
+            let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
+            if letters > 0 {
+                tracing::warn!(
+                    queue = handle.queue.name,
+                    letters,
+                    "dropping dead letters because their target queue or topic no longer exists"
+                );
             }
-            let sendings = outbox.set(|set| Vec::from_iter(set.sendings(target).take(ROUND_MAX))).unwrap_or_default();
-            if !sendings.is_empty() {
-                self.send_letters(handle, &outbox, target, &sendings, &mut round).await;
-            }
+            round.commands.push(Command::ForgetTarget(target));
+            continue;
         }
-        round
-    }
-
-    /// Decides where dead messages go. `None` if some must wait.
-    async fn resolve(
-        &self,
-        handle: &Handle,
-        outbox: &mut (impl Outbox + Send),
-        commands: &mut Vec<Command>,
-    ) -> Option<()> {
-        let offsets = outbox.set(|set| Vec::from_iter(set.unresolved().take(ROUND_MAX))).unwrap_or_default();
-        let found = self.records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
-        for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
-            let targets = match found.batches.get(&offset) {
-                Some((_, batch)) => outbox.targets(batch, offset).await?,
-                None => Vec::new(),
-            };
-            commands.push(Command::Resolve { offset, targets });
+        let sendings = outbox.set(|set| Vec::from_iter(set.sendings(target).take(ROUND_MAX))).unwrap_or_default();
+        if !sendings.is_empty() {
+            send_letters(handle, &outbox, target, &sendings, &mut round).await;
         }
-        Some(())
     }
+    round
+}
 
-    /// Sends letters to one target, in order.
-    async fn send_letters(
-        &self,
-        handle: &Handle,
-        outbox: &(impl Outbox + Sync),
-        target: CursorId,
-        sendings: &[Sending],
-        round: &mut Round,
-    ) {
-        let Some((letters, batches)) = self.letters(handle, outbox, target.group, sendings).await else {
-            round.failed = true;
-            return;
+/// Decides where dead messages go. `None` if some must wait.
+async fn resolve(handle: &Handle, outbox: &mut (impl Outbox + Send), commands: &mut Vec<Command>) -> Option<()> {
+    let offsets = outbox.set(|set| Vec::from_iter(set.unresolved().take(ROUND_MAX))).unwrap_or_default();
+    let found =
+        handle.context.records().records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
+    for offset in offsets.into_iter().filter(|offset| *offset < found.upto) {
+        let targets = match found.batches.get(&offset) {
+            Some((_, batch)) => outbox.targets(batch, offset).await?,
+            None => Vec::new(),
         };
-        if let (true, Some(first)) = (letters.is_empty(), sendings.first()) {
-            tracing::warn!(
-                queue = handle.queue.name,
-                offset = first.offset,
-                "cannot dead-letter a message because it is no longer in the log"
-            );
-            round.commands.push(Command::Sent { target, through: first.number });
-            return;
-        }
+        commands.push(Command::Resolve { offset, targets });
+    }
+    Some(())
+}
 
-        let numbers: Vec<u64> = letters.iter().map(|letter| letter.number).collect();
-        let answer = match self.router.leader(target.group).node {
-            Some(leader) => self.send_request(leader, target.group, Request::Letters(letters), batches).await,
-            None => Ok((Response::NotHere, Vec::new())),
-        };
-        let arrived = match answer {
-            Ok((Response::Published(each), _)) => each.iter().take_while(|outcome| outcome.is_ok()).count(),
-            _ if planted::is(Bug::DeadLetterOnce) => numbers.len(),
-            _ => 0,
-        };
-        round.failed |= arrived < numbers.len();
-        let through = arrived.checked_sub(1).and_then(|last| numbers.get(last).copied());
-        round.commands.extend(through.map(|through| Command::Sent { target, through }));
+/// Sends letters to one target, in order.
+async fn send_letters(
+    handle: &Handle,
+    outbox: &(impl Outbox + Sync),
+    target: CursorId,
+    sendings: &[Sending],
+    round: &mut Round,
+) {
+    let Some((letters, batches)) = letters(handle, outbox, target.group, sendings).await else {
+        round.failed = true;
+        return;
+    };
+    if let (true, Some(first)) = (letters.is_empty(), sendings.first()) {
+        tracing::warn!(
+            queue = handle.queue.name,
+            offset = first.offset,
+            "cannot dead-letter a message because it is no longer in the log"
+        );
+        round.commands.push(Command::Sent { target, through: first.number });
+        return;
     }
 
-    /// Whether the target is deleted. A queue's target is a queue; a topic without it may only mean a stale image, so
-    /// that must last for `STRAY`.
-    fn is_gone(&self, handle: &Handle, source: u32, target: CursorId) -> bool {
-        let image = self.image();
-        let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };
-        source == CURSOR && handle.is_missing_for(STRAY, target, image.queue_of_topic(topic.id).is_none())
-    }
+    let numbers: Vec<u64> = letters.iter().map(|letter| letter.number).collect();
+    let answer = match handle.context.router.leader(target.group).node {
+        Some(leader) => handle.context.send_request(leader, target.group, Request::Letters(letters), batches).await,
+        None => Ok((Response::NotHere, Vec::new())),
+    };
+    let arrived = match answer {
+        Ok((Response::Published(each), _)) => each.iter().take_while(|outcome| outcome.is_ok()).count(),
+        _ if planted::is(Bug::DeadLetterOnce) => numbers.len(),
+        _ => 0,
+    };
+    round.failed |= arrived < numbers.len();
+    let through = arrived.checked_sub(1).and_then(|last| numbers.get(last).copied());
+    round.commands.extend(through.map(|through| Command::Sent { target, through }));
+}
 
-    /// The letters as they are sent, up to one whose message cannot be read.
-    async fn letters(
-        &self,
-        handle: &Handle,
-        outbox: &(impl Outbox + Sync),
-        target: GroupId,
-        sendings: &[Sending],
-    ) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
-        let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
-        offsets.sort_unstable();
-        let found = self.records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
+/// Whether the target is deleted. A queue's target is a queue; a topic without it may only mean a stale image, so
+/// that must last for `STRAY`.
+fn is_gone(handle: &Handle, source: u32, target: CursorId) -> bool {
+    let image = handle.context.image();
+    let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };
+    source == CURSOR && handle.is_missing_for(STRAY, target, image.queue_of_topic(topic.id).is_none())
+}
 
-        let source = CursorId { group: handle.local.group(), queue: outbox.number() };
-        let mut letters = Vec::new();
-        let mut batches = Vec::new();
-        // A later letter is not sent before an earlier one.
-        for sending in sendings.iter().take_while(|sending| sending.offset < found.upto) {
-            let letter =
-                found.batches.get(&sending.offset).and_then(|(_, batch)| outbox.letter(batch, sending.offset, target));
-            let Some((batch, options)) = letter else { break };
-            letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
-            batches.push(batch);
-        }
-        let is_later = sendings.first().is_some_and(|first| first.offset >= found.upto);
-        (!is_later).then_some((letters, batches))
+/// The letters as they are sent, up to one whose message cannot be read.
+async fn letters(
+    handle: &Handle,
+    outbox: &(impl Outbox + Sync),
+    target: GroupId,
+    sendings: &[Sending],
+) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
+    let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
+    offsets.sort_unstable();
+    let found =
+        handle.context.records().records_among(outbox.visible(), &handle.local, &offsets, ROUND_BYTES).await.ok()?;
+
+    let source = CursorId { group: handle.local.group(), queue: outbox.number() };
+    let mut letters = Vec::new();
+    let mut batches = Vec::new();
+    // A later letter is not sent before an earlier one.
+    for sending in sendings.iter().take_while(|sending| sending.offset < found.upto) {
+        let letter =
+            found.batches.get(&sending.offset).and_then(|(_, batch)| outbox.letter(batch, sending.offset, target));
+        let Some((batch, options)) = letter else { break };
+        letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
+        batches.push(batch);
     }
+    let is_later = sendings.first().is_some_and(|first| first.offset >= found.upto);
+    (!is_later).then_some((letters, batches))
 }

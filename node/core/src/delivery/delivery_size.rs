@@ -1,12 +1,7 @@
 //! The sizes that the next deliveries of a cursor will have for a client that pulls by bytes. The gateway cannot know
 //! the numbers in their reply subjects, and a message that it gave back for its size would come out of order.
-use std::collections::BTreeMap;
-
-use model::stream::{CursorRef, Leases};
-
-use super::dispatch::stream_calls::Result;
-use super::proposals::Waiting;
-use crate::delivery::{Delivery, Handle, StreamEntry};
+use super::served_log::Handle;
+use super::{Delivery, StreamEntry};
 
 /// What a reply subject has besides its names and numbers, and the zeros that turn its time into nanoseconds.
 const REPLY_BYTES: usize = "$JS.ACK.".len() + "......".len() + "000000".len();
@@ -15,32 +10,6 @@ const BLOCK_BYTES: usize = "NATS/1.0\r\n\r\n".len();
 const LINE_BYTES: usize = ": \r\n".len();
 
 impl Handle {
-    /// By offset, and without the names of the stream and the cursor. Empty unless a take has a strict limit.
-    pub(crate) fn delivery_sizes(
-        &self,
-        which: CursorRef,
-        takes: &[Waiting],
-        entries: &[StreamEntry],
-    ) -> Result<BTreeMap<i64, usize>> {
-        if !takes.iter().any(|waiting| waiting.fit.is_some_and(|fit| fit.is_strict)) {
-            return Ok(BTreeMap::new());
-        }
-        self.named(which, |cursor, machine| {
-            let is_headers_only = cursor.leases().is_some_and(Leases::is_headers_only);
-            let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.stable_extent());
-            let mut sizes = BTreeMap::new();
-            for (entry, sequence) in entries.iter().zip(cursor.delivered().sequence + 1..) {
-                let offset = entry.position.offset;
-                let earlier = cursor.leased(offset).map(|(_, owner)| owner.deliveries);
-                unread = unread.saturating_sub(u64::from(earlier.is_none()));
-
-                let delivery = Delivery { count: earlier.unwrap_or(0) + 1, sequence };
-                sizes.insert(offset, self.delivery_size(entry, delivery, unread, is_headers_only));
-            }
-            sizes
-        })
-    }
-
     /// Without the names of the stream and the consumer. `unread` messages follow this one.
     pub(crate) fn delivery_size(
         &self,

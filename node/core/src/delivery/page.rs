@@ -9,13 +9,12 @@ use model::stream::Position;
 use model::subject;
 use wire::kafka::batch::Record;
 
-use super::records::Visible;
-use super::{Cursors, ReadWatermark};
+use super::records::{RecordReader, Visible};
 use crate::log::placed_in;
 use crate::message::ROUTING_KEY;
 use crate::message::unpacker::Unpacker;
 use crate::router::LocalPartition;
-use crate::rpc::streams::{CallError, Packed};
+use crate::rpc::streams::{CallError, Outcome, Packed, ReadWatermark};
 
 /// The records of one page, and the bytes of its batches unless the first is larger.
 pub(super) const PAGE_MAX: usize = 4_096;
@@ -37,13 +36,13 @@ pub struct Page {
     pub rest: Range<i64>,
     /// The number of records among them; with compaction or transactions, an upper bound.
     pub left: u64,
-    /// For [`Cursors::wait`].
+    /// For [`super::StreamGateway::wait`].
     pub seen: ReadWatermark,
 }
 
 /// The result of reading wanted offsets.
 #[derive(Default)]
-pub(super) struct Fetched {
+pub(crate) struct Fetched {
     /// Ascending, and without the offsets that have no record.
     pub(super) entries: Vec<StreamEntry>,
     /// The first wanted offset that did not fit; `None` if all did.
@@ -66,7 +65,7 @@ pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
     routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
 }
 
-impl Cursors {
+impl RecordReader {
     /// Reads the records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
     pub(super) async fn entries(
         &self,
@@ -145,4 +144,9 @@ impl Page {
         });
         Self { entries: entries.collect(), rest: packed.rest, left: packed.left, seen: packed.seen }
     }
+}
+
+pub(crate) fn packed(page: Page) -> (Outcome, Vec<Bytes>) {
+    let (packed, parts) = page.pack();
+    (Outcome::Page(packed), parts)
 }

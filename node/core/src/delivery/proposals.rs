@@ -6,7 +6,6 @@ use model::stream::{Change, Command, CursorRef, Reply};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::dispatch::stream_calls::Result;
 use crate::delivery::{Acquired, ByteLimit, Page, TakeRequest};
 use crate::rpc::streams::{CallError, Ticket};
 
@@ -18,6 +17,7 @@ pub(crate) const TURN_MAX: usize = 512;
 const RANGES_MAX: usize = 1 << 18;
 const SMALL_RANGES_MAX: usize = RANGES_MAX / TURN_MAX;
 
+pub(crate) type Result<T> = std::result::Result<T, CallError>;
 type Responder<T> = oneshot::Sender<Result<T>>;
 
 pub(crate) struct Waiting {

@@ -10,13 +10,13 @@ use model::named::Named;
 use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
 use tokio::time::{Instant, sleep};
 
+use super::consumer::leader::ConsumerLeader;
 use super::consumer::leader::plan::Planned;
-use super::consumer::leader::pull::prolongations;
 use super::key_order::windows::{UNUSED, Windows};
+use super::leases::prolongations;
 use super::proposals::{Job, TURN_MAX, Waiting};
-use super::share_group::leader::recalls;
-use crate::delivery::served_log::commit;
-use crate::delivery::{Cursors, Handle};
+use super::served_log::{Handle, commit};
+use super::share_group::leader::{ShareGroupLeader, recalls};
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::streams::CallError;
 
@@ -27,79 +27,91 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 /// How often a turn that waits for the leader's lease looks at it.
 const LEASE_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Cursors {
+/// The loop that proposes all commands for the stream and the named cursors of one log.
+pub(crate) struct Proposer {
+    log: Arc<Handle>,
+    consumers: Arc<ConsumerLeader>,
+    share_groups: Arc<ShareGroupLeader>,
+    windows: Windows,
+}
+
+impl Proposer {
+    pub(crate) fn new(log: Arc<Handle>, consumers: Arc<ConsumerLeader>, share_groups: Arc<ShareGroupLeader>) -> Self {
+        Self { log, consumers, share_groups, windows: Windows::default() }
+    }
+
     /// Never returns. A job that is dropped tells its caller to ask again.
-    pub(crate) async fn take_turns(self, handle: Arc<Handle>) {
-        let raft = handle.local.raft();
+    pub(crate) async fn run(mut self) {
+        let log = self.log.clone();
+        let raft = log.local.raft();
         let mut status = raft.status();
         let mut term = 0;
         let mut stall = Duration::ZERO;
-        let mut windows = Windows::default();
         let mut has_recalled = false;
         loop {
             // A leader without a quorum refuses acknowledgements before they become jobs, so the loop must see that
             // break by itself, also within one term.
-            let has_holders = has_recalled && handle.machine(recalls).is_ok_and(|commands| !commands.is_empty());
+            let has_holders = has_recalled && self.log.machine(recalls).is_ok_and(|commands| !commands.is_empty());
             let jobs = tokio::select! {
                 biased;
-                jobs = handle.of_named.turns.next() => jobs,
-                Ok(()) = status.changed(), if has_holders || !windows.is_empty() => Vec::new(),
-                () = sleep(UNUSED), if !windows.is_empty() => Vec::new(),
+                jobs = self.log.proposals.next() => jobs,
+                Ok(()) = status.changed(), if has_holders || !self.windows.is_empty() => Vec::new(),
+                () = sleep(UNUSED), if !self.windows.is_empty() => Vec::new(),
             };
             // After a short silence of the quorum, a refused entry would cost all holders their messages.
             while has_holders && raft.knows_end() && raft.can_propose() && !raft.has_lease() {
                 sleep(LEASE_INTERVAL).await;
             }
-            windows.drop_unused();
+            self.windows.drop_unused();
             let leads = raft.knows_end();
             let before = std::mem::replace(&mut term, status.borrow().term);
             if !leads || before != term {
-                windows.clear();
+                self.windows.clear();
                 has_recalled = false;
             }
             if before != term {
                 stall = STALL_MAX;
             }
             if leads && !has_recalled {
-                has_recalled = Box::pin(self.recall(&handle)).await;
+                has_recalled = Box::pin(self.recall()).await;
             }
             // An entry may outlast a break, in which locks run out by no fault of their holders.
             let breaks = status.borrow().breaks;
             let is_unbroken = || status.borrow().breaks == breaks;
             // A failure drops the jobs, and their consumers give their messages up.
             if has_recalled && stall >= STALL_MIN {
-                has_recalled = Box::pin(self.prolong(&handle, stall)).await && is_unbroken();
+                has_recalled = Box::pin(self.prolong(stall)).await && is_unbroken();
             }
             if has_recalled {
                 let began = Instant::now();
-                has_recalled = Box::pin(self.turn(&handle, &mut windows, jobs)).await && is_unbroken();
+                has_recalled = Box::pin(self.turn(jobs)).await && is_unbroken();
                 stall = began.elapsed();
-                windows.show(&handle);
+                self.windows.show(&self.log);
             }
         }
     }
 
     /// The consumers of share groups do not outlive a leader. Returns whether the recall is committed, or not needed.
-    async fn recall(&self, handle: &Handle) -> bool {
-        let Ok(commands) = handle.machine(recalls) else { return false };
-        commands.is_empty() || self.propose(handle, commands).await.is_some()
+    async fn recall(&self) -> bool {
+        let Ok(commands) = self.log.machine(recalls) else { return false };
+        commands.is_empty() || self.propose(commands).await.is_some()
     }
 
     /// A lease runs from the proposal of its take. So after a stall the gateways get time to send the messages or give
     /// them back, before those count as failed. Returns whether that is committed.
-    async fn prolong(&self, handle: &Handle, stall: Duration) -> bool {
-        let now_ms = self.clock().wall_ms();
+    async fn prolong(&self, stall: Duration) -> bool {
+        let now_ms = self.log.wall_ms();
         // This commit and the waiting turn may be as slow again, and only the turn after them carries a give-back.
         let delay_ms = (stall * 3).min(STALL_MAX).as_millis() as i64;
-        let commands = handle.machine(|machine| prolongations(machine, now_ms, delay_ms));
+        let commands = self.log.machine(|machine| prolongations(machine, now_ms, delay_ms));
         let Ok(mut commands) = commands else { return false };
         commands.truncate(TURN_MAX);
-        commands.is_empty() || self.propose(handle, commands).await.is_some()
+        commands.is_empty() || self.propose(commands).await.is_some()
     }
 
     /// Returns false if a recall must follow: consumers give up their messages after an entry that may not be
     /// committed, and the cursors of a copy have consumers that never were here.
-    async fn turn(&self, handle: &Handle, windows: &mut Windows, jobs: Vec<Job>) -> bool {
+    async fn turn(&mut self, jobs: Vec<Job>) -> bool {
         let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
@@ -121,7 +133,7 @@ impl Cursors {
                     responders.insert(place, responder);
                 }
                 Job::Configure(which, changes, responder) => {
-                    let Ok(stored) = handle.named(which, |cursor, _| cursor.rules().clone()) else { continue };
+                    let Ok(stored) = self.log.named(which, |cursor, _| cursor.rules().clone()) else { continue };
                     others.push(configure(which, stored, &others, &changes));
                     responders.push(responder);
                 }
@@ -134,10 +146,10 @@ impl Cursors {
         let later = others.split_off(accepts);
         let mut planned: Vec<Planned> = Vec::new();
         for (which, waiting) in takes {
-            let of_cursor = if handle.named(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
-                Box::pin(self.plan_batches(handle, windows, which, waiting, &others)).await
+            let of_cursor = if self.log.named(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
+                Box::pin(self.share_groups.plan_batches(&mut self.windows, which, waiting, &others)).await
             } else {
-                self.plan(handle, windows, which, waiting, &accepted_by(&others, which)).await
+                self.consumers.plan(&mut self.windows, which, waiting, &accepted_by(&others, which)).await
             };
             planned.extend(of_cursor.unwrap_or_default());
         }
@@ -147,15 +159,15 @@ impl Cursors {
             return true;
         }
 
-        commands.iter().for_each(|command| windows.expect(handle, command));
+        commands.iter().for_each(|command| self.windows.expect(&self.log, command));
         let needs_maintenance = commands.iter().any(changes_maintenance);
         let loads = commands.iter().any(|command| matches!(command, Command::EndLoad(_)));
-        let Some(mut replies) = self.propose(handle, commands).await else {
-            windows.clear();
+        let Some(mut replies) = self.propose(commands).await else {
+            self.windows.clear();
             return false;
         };
         if needs_maintenance {
-            handle.of_named.needs_maintenance.notify_one();
+            self.log.needs_maintenance.notify_one();
         }
 
         let taken: Vec<_> = replies.drain(accepts..accepts + planned.len()).collect();
@@ -163,25 +175,25 @@ impl Cursors {
             let _gone = responder.send(reply.map_err(CallError::Refused));
         }
         for (planned, reply) in planned.into_iter().zip(taken) {
-            self.answer(handle, planned, reply).await;
+            self.consumers.answer(planned, reply).await;
         }
         !loads
     }
 
     /// `None` if the commands may not be committed.
-    async fn propose(&self, handle: &Handle, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
-        if self.image.borrow().require(Level::V5).is_ok() {
+    async fn propose(&self, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+        if self.log.context.image.borrow().require(Level::V5).is_ok() {
             commands = commands.into_iter().map(Command::into_ranged).collect();
         }
-        let upgrades = self.lacks_upgrade(handle);
+        let upgrades = self.log.lacks_upgrade();
         if upgrades {
             commands.insert(0, Command::Upgrade);
         }
 
-        match commit(handle.local.raft(), entry_of(commands, self.clock().now())).await {
+        match commit(self.log.local.raft(), entry_of(commands, self.log.context.clock().now())).await {
             Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
             outcome => {
-                tracing::debug!(group = handle.local.group().0, ?outcome, "failed to commit stream commands");
+                tracing::debug!(group = self.log.local.group().0, ?outcome, "failed to commit stream commands");
                 None
             }
         }

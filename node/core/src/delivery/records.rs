@@ -9,8 +9,7 @@ use model::record::BatchKind;
 use model::stream::Cursor;
 
 use crate::base::Error;
-use crate::delivery::Cursors;
-use crate::log::{Step, StoredBatch, bounds, placed};
+use crate::log::{Log, Step, StoredBatch, bounds, placed};
 use crate::router::LocalPartition;
 
 /// A scan reads through gaps of up to this many records rather than start again.
@@ -124,7 +123,16 @@ impl<'a> Reading<'a> {
     }
 }
 
-impl Cursors {
+/// Reads records by offset from the replicas on this node.
+pub(crate) struct RecordReader {
+    log: Log,
+}
+
+impl RecordReader {
+    pub(super) fn new(log: Log) -> Self {
+        Self { log }
+    }
+
     /// Reads the committed batches that hold these ascending offsets: about `bytes_max` bytes, and at least one batch.
     ///
     /// # Errors
@@ -182,7 +190,7 @@ impl Cursors {
             }
             let before = reading.at;
             let near = from..reading.last_near(from).saturating_add(1);
-            let scan = self.0.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(batch));
+            let scan = self.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(batch));
             let resume = match scan.await {
                 // The next round misses the records that were deleted during the scan.
                 Err(Error::OffsetOutOfRange { log_start, .. }) if from < log_start => continue,

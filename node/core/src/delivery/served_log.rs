@@ -1,31 +1,38 @@
-//! The handle of a log's loops on its leader: what both ways of delivery share, and a part for each.
-pub(crate) mod upgrade;
+//! The handle of a log's loops on its leader: the state and the operations that all components share.
+mod named_cursors;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::command::Payload;
 use model::controller::topology::{Arguments, Queue};
-use model::cursor::ackset::keys::HotLine;
 use model::cursor::ackset::{AckSet, CursorId};
-use model::stream::CursorRef;
+use model::partition::{Extent, PartitionMachine};
+use model::planted::{self, Bug};
+use model::stream::{Command, Cursor, Reply};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-use super::components::NamedHandle;
-use super::queue::handle::{Command, QueueHandle};
+pub(crate) use super::context::CURSOR;
+use super::context::DeliveryContext;
+use super::key_order::budget::FullWindows;
+use super::page::Fetched;
+use super::proposals::{Result, Turns};
+use super::queue::handle::{Command as QueueCommand, QueueHandle};
+use super::records::Visible;
 use crate::router::LocalPartition;
+use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 
-/// The one cursor of a queue.
-pub(crate) const CURSOR: u32 = 0;
+/// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
+pub(crate) const WAIT: Duration = Duration::from_secs(2);
 
-/// The hot keys of a log's full windows, by named cursor; `None` stands for the queue's own.
-pub(crate) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<HotLine>>>>;
-
+/// A replica on this node whose log is served as a queue, as a stream, or to named cursors.
 pub(crate) struct Handle {
+    pub(crate) context: DeliveryContext,
     pub(crate) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
     pub(crate) local: Arc<LocalPartition>,
@@ -35,18 +42,26 @@ pub(crate) struct Handle {
     missing: Mutex<BTreeMap<CursorId, Instant>>,
     pub(crate) full_windows: FullWindows,
     pub(crate) of_queue: QueueHandle,
-    pub(crate) of_named: NamedHandle,
+    pub(crate) proposals: Turns,
+    /// Notified when a named cursor may have dead letters to send.
+    pub(crate) has_letters: Notify,
+    /// Notified when the log's need for maintenance may have changed.
+    pub(crate) needs_maintenance: Notify,
+    /// The records that readers and named cursors have got since the last sample.
+    pub(crate) records_read: AtomicU64,
 }
 
 impl Handle {
     /// Returns the handle, and the receiver for the leader loop.
     pub(crate) fn new(
+        context: DeliveryContext,
         queue: Arc<Queue>,
         rules: Arguments,
         local: Arc<LocalPartition>,
-    ) -> (Arc<Self>, mpsc::Receiver<Command>) {
+    ) -> (Arc<Self>, mpsc::Receiver<QueueCommand>) {
         let (of_queue, taken) = QueueHandle::new();
         let handle = Self {
+            context,
             queue,
             rules: watch::Sender::new(Arc::new(rules)),
             local,
@@ -54,7 +69,10 @@ impl Handle {
             missing: Mutex::default(),
             full_windows: FullWindows::default(),
             of_queue,
-            of_named: NamedHandle::default(),
+            proposals: Turns::default(),
+            has_letters: Notify::new(),
+            needs_maintenance: Notify::new(),
+            records_read: AtomicU64::new(0),
         };
         (Arc::new(handle), taken)
     }
@@ -62,7 +80,7 @@ impl Handle {
     /// The loops have ended: their callers ask again.
     pub(crate) fn end(&self) {
         self.open.store(false, Ordering::Release);
-        self.of_named.turns.dismiss();
+        self.proposals.dismiss();
         self.local.pulse();
     }
 
@@ -119,10 +137,63 @@ impl Handle {
     pub(crate) fn stable_cursor<R>(&self, read: impl FnOnce(&AckSet, i64) -> R) -> Option<R> {
         self.local.raft().partition(|machine| Some(read(machine.cursor(CURSOR)?, machine.last_stable_offset())))?
     }
+
+    pub(crate) fn machine<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
+        self.local.raft().partition(read).ok_or(CallError::Retry)
+    }
+
+    /// A deposed leader may be behind, so what it knows must not end a client's work.
+    pub(crate) async fn confirm(&self) -> Result<()> {
+        if self.is_confirmed().await { Ok(()) } else { Err(CallError::Retry) }
+    }
+
+    /// For a call that may find nothing to do: no commit then shows that this node still leads.
+    pub(crate) async fn confirm_idle(&self) -> Result<()> {
+        if planted::is(Bug::IdleUnconfirmed) { Ok(()) } else { self.confirm().await }
+    }
+
+    pub(crate) async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
+        self.confirm().await?;
+        self.machine(read)
+    }
+
+    pub(crate) async fn change(&self, command: Command) -> Result<Outcome> {
+        match self.proposals.run(command).await? {
+            Reply::Changed(count) => Ok(Outcome::Changed(count)),
+            Reply::Claimed(claimed) => Ok(Outcome::Claimed(claimed, None)),
+            Reply::Deleted(results) => Ok(Outcome::Deleted(results)),
+        }
+    }
+
+    /// Once true it stays so, which is why no majority has to confirm it.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.machine(|machine| machine.stream().has_expired()) == Ok(true)
+    }
+
+    /// Reads this log's records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    pub(crate) async fn entries(&self, wanted: &[i64], bytes_max: usize) -> Result<Fetched> {
+        self.context.records().entries(&self.local, wanted, bytes_max).await
+    }
+
+    pub(crate) fn wall_ms(&self) -> i64 {
+        self.context.clock().wall_ms()
+    }
+}
+
+/// The log as a cursor sees it. Only a share group may read beyond the last stable offset.
+pub(crate) fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
+    if Visible::of(cursor) == Visible::Committed { machine.stable_extent() } else { machine.extent() }
+}
+
+pub(crate) fn seen(machine: &PartitionMachine) -> ReadWatermark {
+    ReadWatermark { next: machine.last_stable_offset(), applied: machine.applied().0 }
 }
 
 /// Proposes one entry, to a sleeping group too, and returns the machine's reply.
-pub(crate) async fn commit(raft: &raft::Group, payload: Payload) -> Result<model::Reply, raft::ProposeError> {
+pub(crate) async fn commit(
+    raft: &raft::Group,
+    payload: Payload,
+) -> std::result::Result<model::Reply, raft::ProposeError> {
     if !raft.can_propose() {
         raft.wake().await?;
     }

@@ -12,13 +12,15 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 
+use model::partition::PartitionMachine;
 use model::stream::{StreamRefusal, StreamView};
 
 use self::query::{Hits, Query, Subjects, WANTED_MAX};
-use super::dispatch::stream_calls::Result;
-use crate::delivery::{Cursors, Handle};
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::proposals::Result;
+use crate::delivery::served_log::Handle;
 use crate::rpc::streams::{CallError, SubjectCount, SubjectCounts};
 
 /// The looks of one call that does bounded work.
@@ -28,6 +30,8 @@ const SUBJECTS_BYTES_MAX: usize = 64 << 20;
 const SUBJECT_BYTES: usize = 48;
 /// The records of a stream whose subjects are counted for each description of it.
 const TOTALLED_MAX: u64 = 16 << 10;
+/// How often a count follows records that are replaced while it runs.
+const RECOUNTS_MAX: usize = 8;
 
 pub(crate) struct Matches {
     /// Ascending.
@@ -36,12 +40,22 @@ pub(crate) struct Matches {
     pub rest: Range<i64>,
 }
 
-impl Cursors {
+/// Builds and searches the subject index of one replica.
+pub(crate) struct SubjectIndex {
+    log: Arc<Handle>,
+    /// The offset below which this replica's index of subjects has every record.
+    index_reach: AtomicI64,
+}
+
+impl SubjectIndex {
+    pub(crate) fn new(log: Arc<Handle>) -> Self {
+        Self { log, index_reach: AtomicI64::new(0) }
+    }
+
     /// The first or the last `count` committed records of `span` that match one of the patterns; without patterns all
     /// match. The work is bounded, so there may be fewer, or none, although some are left.
     pub(crate) async fn matching(
         &self,
-        handle: &Handle,
         patterns: &[String],
         span: Range<i64>,
         count: usize,
@@ -49,15 +63,16 @@ impl Cursors {
     ) -> Result<Matches> {
         let mut query = Query { patterns: patterns.into(), span, wanted: count.clamp(1, WANTED_MAX), backwards };
         // Only a read of the log tells markers and aborted records from messages.
-        let is_plain = handle.machine(|machine| machine.markers_end() <= query.span.start.max(machine.log_start()))?;
+        let is_plain =
+            self.log.machine(|machine| machine.markers_end() <= query.span.start.max(machine.log_start()))?;
         if query.matches_all() && is_plain {
-            let offsets = handle.machine(|machine| query.take_present(machine, count))?;
+            let offsets = self.log.machine(|machine| query.take_present(machine, count))?;
             return Ok(Matches { offsets, rest: query.span });
         }
 
         let mut offsets: Vec<i64> = Vec::new();
         for _ in 0..LOOKS_MAX {
-            let subjects = self.look_once(handle, &mut query).await?;
+            let subjects = self.look_once(&mut query).await?;
             offsets.extend(subjects.into_iter().flat_map(|(_, offsets)| offsets));
             if offsets.len() >= count || query.span.is_empty() {
                 break;
@@ -79,29 +94,54 @@ impl Cursors {
     }
 
     /// How many records of `span` match. Where that is costly, an upper bound that is 0 exactly if none does.
-    pub(crate) async fn count_matching(&self, handle: &Handle, patterns: &[String], span: Range<i64>) -> Result<u64> {
+    pub(crate) async fn count_matching(&self, patterns: &[String], span: Range<i64>) -> Result<u64> {
         let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
         let mut count = 0;
         let mut looks = 0;
         while !query.matches_all() && !query.span.is_empty() && (count == 0 || looks < LOOKS_MAX) {
-            let subjects = self.look_once(handle, &mut query).await?;
+            let subjects = self.look_once(&mut query).await?;
             count += subjects.iter().map(|(_, offsets)| offsets.len() as u64).sum::<u64>();
             looks += 1;
         }
-        handle.machine(|machine| {
+        self.log.machine(|machine| {
             query.clamp(machine);
             count + machine.stream().count(query.span.start, query.span.end)
         })
     }
 
+    /// Counts the matching records from an offset on; beyond a page of them, all records. A listing of keys ends at 0,
+    /// so a record that is replaced during the count has its successor counted.
+    pub(crate) async fn count_to_end(&self, patterns: &[String], mut from: i64) -> Result<u64> {
+        for _ in 0..RECOUNTS_MAX {
+            let present = |machine: &PartitionMachine, end: i64| {
+                machine.stream().count(from.max(machine.log_start()).min(end), end)
+            };
+            let (extent, before) = self
+                .log
+                .machine(|machine| (machine.stable_extent(), present(machine, machine.last_stable_offset())))?;
+            if before == 0 || (patterns.is_empty() && !self.log.machine(PartitionMachine::has_transactions)?) {
+                return Ok(before);
+            }
+
+            let found = self.matching(patterns, from..extent.next, PAGE_MAX, false).await?;
+            let further = self.count_matching(if found.offsets.is_empty() { patterns } else { &[] }, found.rest);
+            let count = found.offsets.len() as u64 + further.await?;
+            if count > 0 || self.log.machine(|machine| present(machine, extent.next))? == before {
+                return Ok(count);
+            }
+            from = extent.next;
+        }
+        Ok(0)
+    }
+
     /// The last offset below `end` of each subject that matches, ascending. Refuses more subjects than a cursor could
     /// hold messages.
-    pub(crate) async fn last_of_subjects(&self, handle: &Handle, patterns: &[String], end: i64) -> Result<Vec<i64>> {
+    pub(crate) async fn last_of_subjects(&self, patterns: &[String], end: i64) -> Result<Vec<i64>> {
         let mut query = Query { patterns: patterns.into(), span: 0..end, wanted: 1, backwards: true };
         let mut lasts: BTreeMap<String, i64> = BTreeMap::new();
         let mut bytes = 0;
         while !query.span.is_empty() {
-            for (subject, offsets) in self.look_once(handle, &mut query).await? {
+            for (subject, offsets) in self.look_once(&mut query).await? {
                 let last = lasts.entry(subject).or_insert_with_key(|subject| {
                     bytes += SUBJECT_BYTES + subject.len();
                     0
@@ -123,15 +163,10 @@ impl Cursors {
     }
 
     /// Counts the matching subjects at the beginning of `span`.
-    pub(crate) async fn subjects_here(
-        &self,
-        handle: &Handle,
-        patterns: &[String],
-        span: Range<i64>,
-    ) -> Result<SubjectCounts> {
+    pub(crate) async fn subjects_here(&self, patterns: &[String], span: Range<i64>) -> Result<SubjectCounts> {
         let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
         let mut subjects: BTreeMap<String, SubjectCount> = BTreeMap::new();
-        for (subject, offsets) in self.look_once(handle, &mut query).await? {
+        for (subject, offsets) in self.look_once(&mut query).await? {
             let found = SubjectCount { count: offsets.len() as u64, last: offsets.last().copied().unwrap_or(0) };
             subjects.entry(subject).or_default().merge(found);
         }
@@ -139,15 +174,15 @@ impl Cursors {
     }
 
     /// The number of subjects in a JetStream stream, if that is cheap.
-    pub(crate) async fn subject_total(&self, handle: &Handle, view: StreamView) -> Option<u64> {
-        if view.length > TOTALLED_MAX || !handle.queue.kind().has_subjects() {
+    pub(crate) async fn subject_total(&self, view: StreamView) -> Option<u64> {
+        if view.length > TOTALLED_MAX || !self.log.queue.kind().has_subjects() {
             return None;
         }
         let span = view.start..view.next;
         let mut query = Query { patterns: Arc::default(), span, wanted: WANTED_MAX, backwards: false };
         let mut subjects = BTreeSet::new();
         for _ in 0..LOOKS_MAX {
-            let found = self.look_once(handle, &mut query).await.ok()?;
+            let found = self.look_once(&mut query).await.ok()?;
             subjects.extend(found.into_iter().map(|(subject, _)| subject));
             if query.span.is_empty() {
                 return Some(subjects.len() as u64);
@@ -157,8 +192,8 @@ impl Cursors {
     }
 
     /// Takes a bounded part off the query's span, and returns all matches in that part.
-    async fn look_once(&self, handle: &Handle, query: &mut Query) -> Result<Subjects> {
-        let in_memory = handle.machine(|machine| {
+    async fn look_once(&self, query: &mut Query) -> Result<Subjects> {
+        let in_memory = self.log.machine(|machine| {
             // A loading log gets its records later, under offsets that it has already.
             if machine.stream().is_loading() {
                 return Err(CallError::Retry);
@@ -170,26 +205,27 @@ impl Cursors {
             return Ok(subjects);
         }
 
-        let hits = Box::pin(self.read_hits(handle, query.clone())).await?;
-        handle.machine(|machine| query.advance(hits, machine))
+        let hits = Box::pin(self.read_hits(query.clone())).await?;
+        self.log.machine(|machine| query.advance(hits, machine))
     }
 
-    async fn read_hits(&self, handle: &Handle, mut query: Query) -> Result<Hits> {
-        let reach = handle.of_named.index_reach.load(Ordering::Acquire);
+    async fn read_hits(&self, mut query: Query) -> Result<Hits> {
+        let reach = self.index_reach.load(Ordering::Acquire);
         let is_indexed = if query.backwards { query.span.end <= reach } else { query.span.start < reach };
         if !is_indexed {
             query.span.start = query.span.start.max(reach);
-            return self.scan_hits(handle, query).await;
+            return self.scan_hits(query).await;
         }
 
         query.span.end = query.span.end.min(reach);
-        let replica = handle.local.raft().replica();
+        let replica = self.log.local.raft().replica();
         let asked = query.clone();
-        match self.reader.derived(handle.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
+        let storage = &self.log.context.reader;
+        match storage.derived(self.log.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
             Ok(hits) => Ok(hits),
             Err(error) => {
-                tracing::debug!(group = handle.local.group().0, %error, "failed to read the subject index");
-                self.scan_hits(handle, query).await
+                tracing::debug!(group = self.log.local.group().0, %error, "failed to read the subject index");
+                self.scan_hits(query).await
             }
         }
     }

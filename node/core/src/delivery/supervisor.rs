@@ -11,13 +11,17 @@ use model::GroupId;
 use model::command::{Payload, Tag};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::{Batch, CursorCommand};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::queue::gateway::LinkKey;
+use super::components::{LogComponents, LogRegistry};
+use super::consumer::advisories::AdvisoryListener;
+use super::context::{DeliveryContext, Work};
+use super::dead_letters::send_named_letters;
+use super::proposer::Proposer;
 use super::queue::leader::Leader;
-use super::{CURSOR, Cursors, Handle, STRAY, Topology, Work};
+use super::{CURSOR, Handle, Offers, QueueGateway, STRAY, StreamGateway, Topology};
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
@@ -31,44 +35,65 @@ const SCAN_MAX: Duration = Duration::from_secs(10);
 /// Each replica that indexes holds a few MiB of its log, and waits for the disk in between.
 const INDEXING_MAX: usize = 2;
 
-/// Drops the links when the keeper ends. Links and `Cursors` refer to each other, which would keep the store open.
-struct Links<'a>(&'a Cursors);
+/// Drops the links when the supervisor ends. Links and their gateway refer to each other, which would keep the store
+/// open.
+struct Links(QueueGateway);
 
-impl Drop for Links<'_> {
+impl Drop for Links {
     fn drop(&mut self) {
-        let links = std::mem::take(&mut *self.0.0.links.lock());
-        drop(links);
+        self.0.drop_links();
     }
 }
 
-struct Kept {
+/// Starts and stops the loops of this node's served logs.
+pub(crate) struct Supervisor {
     topology: Arc<dyn Topology>,
     tasks: JoinSet<()>,
-    leaders: BTreeMap<GroupId, (Arc<Handle>, AbortHandle)>,
+    leaders: BTreeMap<GroupId, (Arc<LogComponents>, AbortHandle)>,
     /// Open cursors of topics that have no queue, and since when.
     stray: BTreeMap<GroupId, Instant>,
     /// The partitions that gateways have asked for, as long as their replica is here.
     asked: BTreeSet<GroupId>,
     /// The replicas that work on their index of subjects at a time.
     indexing: Arc<Semaphore>,
+    /// Declared after `tasks`, so that the tasks are aborted before the links are dropped.
+    links: Links,
+    context: DeliveryContext,
+    streams: StreamGateway,
+    registry: LogRegistry,
+    advisories: AdvisoryListener,
+    offers: watch::Sender<Offers>,
 }
 
-impl Cursors {
-    /// Runs until the node stops.
-    pub(crate) async fn keep(self, topology: Arc<dyn Topology>) {
-        let begun = self.0.begun.lock().take();
-        let Some(mut begun) = begun else { return };
-        let _links = Links(&self);
-        let mut image = self.image_watch();
-        let mut locals = self.router.changes();
-        let mut kept = Kept {
+impl Supervisor {
+    pub(crate) fn new(
+        topology: Arc<dyn Topology>,
+        queues: QueueGateway,
+        streams: StreamGateway,
+        registry: LogRegistry,
+        advisories: AdvisoryListener,
+        offers: watch::Sender<Offers>,
+    ) -> Self {
+        Self {
             topology,
             tasks: JoinSet::new(),
             leaders: BTreeMap::new(),
             stray: BTreeMap::new(),
             asked: BTreeSet::new(),
             indexing: Arc::new(Semaphore::new(INDEXING_MAX)),
-        };
+            links: Links(queues),
+            context: streams.context().clone(),
+            streams,
+            registry,
+            advisories,
+            offers,
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(crate) async fn run(mut self, begun: &mut mpsc::UnboundedReceiver<Work>) {
+        let mut image = self.context.image_watch();
+        let mut locals = self.context.router.changes();
         let mut version = image.borrow_and_update().version;
         let mut scan_at = Instant::now();
         let mut rested_at = Instant::now();
@@ -76,31 +101,31 @@ impl Cursors {
             tokio::select! {
                 biased;
                 Some(work) = begun.recv() => match work {
-                    Work::Run(work) => drop(kept.tasks.spawn(work)),
+                    Work::Run(work) => drop(self.tasks.spawn(work)),
                     Work::Serve(group) => {
-                        kept.asked.insert(group);
-                        self.match_queue(group, &mut kept);
+                        self.asked.insert(group);
+                        self.match_queue(group);
                     }
                 },
-                Some(_ended) = kept.tasks.join_next() => {}
+                Some(_ended) = self.tasks.join_next() => {}
                 changed = image.changed() => {
                     if changed.is_err() {
                         return;
                     }
                     let new = image.borrow_and_update().clone();
                     match new.changed_since(version) {
-                        Some(changed) => changed.into_keys().for_each(|group| self.match_queue(group, &mut kept)),
+                        Some(changed) => changed.into_keys().for_each(|group| self.match_queue(group)),
                         None => scan_at = scan_at.min(rested_at),
                     }
                     version = new.version;
                 }
                 changed = locals.recv() => match changed {
-                    Ok(group) => self.match_queue(group, &mut kept),
+                    Ok(group) => self.match_queue(group),
                     Err(_lagged) => scan_at = scan_at.min(rested_at),
                 },
                 () = tokio::time::sleep_until(scan_at) => {
                     let began = Instant::now();
-                    self.match_queues(&mut kept);
+                    self.match_queues();
                     let now = Instant::now();
                     let took = began.elapsed();
                     rested_at = now + (took * GATHER_REST).min(GATHER_MAX);
@@ -111,74 +136,82 @@ impl Cursors {
     }
 
     /// Looks at every replica, leader's loop and link of this node.
-    fn match_queues(&self, kept: &mut Kept) {
-        let mut groups: BTreeSet<GroupId> = self.router.locals().iter().map(|local| local.group()).collect();
-        groups.extend(kept.leaders.keys().chain(&kept.asked));
-        groups.extend(self.0.links.lock().keys().map(|key| key.group));
-        groups.into_iter().for_each(|group| self.match_queue(group, kept));
-        for (handle, _) in kept.leaders.values() {
-            handle.measure();
-            if !handle.with_letters().is_empty() {
-                handle.of_named.has_letters.notify_one();
+    fn match_queues(&mut self) {
+        let mut groups: BTreeSet<GroupId> = self.context.router.locals().iter().map(|local| local.group()).collect();
+        groups.extend(self.leaders.keys().chain(&self.asked));
+        groups.extend(self.links.0.linked_groups());
+        groups.into_iter().for_each(|group| self.match_queue(group));
+        for (components, _) in self.leaders.values() {
+            components.log.measure();
+            if !components.log.with_letters().is_empty() {
+                components.log.has_letters.notify_one();
             }
         }
     }
 
     /// The queue that a replica is served as, if it is served.
-    fn served_as(&self, local: &LocalPartition, kept: &Kept) -> Option<Arc<Queue>> {
-        let image = self.image();
+    fn served_as(&self, local: &LocalPartition) -> Option<Arc<Queue>> {
+        let image = self.context.image();
         let placement = local.placement();
         if let Some(queue) = image.queue_of_topic(placement.id) {
             return Some(queue.clone());
         }
         let has_cursors = || local.raft().partition(|machine| machine.stream().cursor_count() > 0) == Some(true);
-        let topic = image.topic_by_id(placement.id).filter(|_| kept.asked.contains(&local.group()) || has_cursors())?;
+        let topic = image.topic_by_id(placement.id).filter(|_| self.asked.contains(&local.group()) || has_cursors())?;
         Queue::of_partition(topic, placement.index).map(Arc::new)
     }
 
     /// Runs the loops for `group` exactly if it has a replica on this node that is served.
-    fn match_queue(&self, group: GroupId, kept: &mut Kept) {
-        self.end_links(group);
-        let Some(local) = self.router.local(group).filter(|local| local.shard().is_none()) else {
-            kept.stray.remove(&group);
-            kept.asked.remove(&group);
-            return self.end_leader(group, kept);
+    fn match_queue(&mut self, group: GroupId) {
+        self.links.0.end_links(group);
+        let Some(local) = self.context.router.local(group).filter(|local| local.shard().is_none()) else {
+            self.stray.remove(&group);
+            self.asked.remove(&group);
+            return self.end_leader(group);
         };
-        let queue = self.served_as(&local, kept);
+        let queue = self.served_as(&local);
         if queue.as_ref().is_none_or(|queue| queue.is_stream()) {
-            self.close_cursor(&local, &mut kept.stray);
+            self.close_cursor(&local);
         } else {
-            kept.stray.remove(&group);
+            self.stray.remove(&group);
         }
-        let Some(queue) = queue else { return self.end_leader(group, kept) };
+        let Some(queue) = queue else { return self.end_leader(group) };
 
         // A stream has none of the rules by which a queue's messages expire, overflow or die.
-        let rules = if queue.is_stream() { Arguments::default() } else { kept.topology.arguments(&queue) };
-        if let Some((handle, task)) = kept.leaders.get(&group)
-            && handle.queue == queue
-            && Arc::ptr_eq(&handle.local, &local)
+        let rules = if queue.is_stream() { Arguments::default() } else { self.topology.arguments(&queue) };
+        if let Some((components, task)) = self.leaders.get(&group)
+            && components.log.queue == queue
+            && Arc::ptr_eq(&components.log.local, &local)
             && !task.is_finished()
         {
-            if handle.is_open()
-                && (self.newer_rules(handle).is_some() || self.needs_entry(handle) || handle.may_lag_by_markers())
-            {
-                handle.of_named.needs_maintenance.notify_one();
-            }
-            return handle.follow(rules);
+            components.maintenance.wake_if_needed();
+            return components.log.follow(rules);
         }
-        self.end_leader(group, kept);
-        let (handle, commands) = Handle::new(queue, rules, local);
+        self.end_leader(group);
+        self.start_leader(group, queue, rules, local);
+    }
+
+    /// Builds the components of a log, and runs all their loops in one task.
+    fn start_leader(&mut self, group: GroupId, queue: Arc<Queue>, rules: Arguments, local: Arc<LocalPartition>) {
+        let (log, commands) = Handle::new(self.context.clone(), queue, rules, local);
+        let components = Arc::new(LogComponents::new(log.clone(), self.streams.clone(), self.advisories.clone()));
         // The next scan finds a loop that has panicked, and replaces it.
-        let leader = Leader::new(self.clone(), kept.topology.clone(), handle.clone()).run(commands);
-        let named = join5(
-            self.clone().take_turns(handle.clone()),
-            self.clone().send_named_letters(handle.clone()),
-            self.clone().maintain(handle.clone()),
-            self.clone().share_seen(handle.clone()),
-            self.clone().keep_deadlines(handle.clone(), kept.topology.clone()),
-        );
-        let indexing = self.clone().keep_index(handle.clone(), kept.indexing.clone());
+        let leader = Leader::new(self.links.0.clone(), self.topology.clone(), log, components.clone()).run(commands);
+
+        let running = components.clone();
+        let topology = self.topology.clone();
+        let offers = self.offers.clone();
+        let permits = self.indexing.clone();
         let leading = async move {
+            let LogComponents { log, index, stream, consumers, share_groups, maintenance, .. } = &*running;
+            let named = join5(
+                Proposer::new(log.clone(), consumers.clone(), share_groups.clone()).run(),
+                send_named_letters(log),
+                maintenance.run(&offers),
+                consumers.activity().share_seen(),
+                stream.keep_deadlines(topology),
+            );
+            let indexing = index.keep_index(permits);
             tokio::select! {
                 biased;
                 () = leader => {}
@@ -186,46 +219,35 @@ impl Cursors {
                 () = indexing => {}
             }
         };
-        let task = kept.tasks.spawn(self.tasks.restartable("queue leader", leading).map(drop));
-        self.0.leaders.lock().insert(group, handle.clone());
-        kept.leaders.insert(group, (handle, task));
+        let task = self.tasks.spawn(self.context.tasks.restartable("queue leader", leading).map(drop));
+        self.registry.insert(group, components.clone());
+        self.leaders.insert(group, (components, task));
     }
 
-    fn end_leader(&self, group: GroupId, kept: &mut Kept) {
-        if let Some((handle, task)) = kept.leaders.remove(&group) {
+    fn end_leader(&mut self, group: GroupId) {
+        if let Some((components, task)) = self.leaders.remove(&group) {
             task.abort();
-            handle.end();
-            self.0.leaders.lock().remove(&group);
-        }
-    }
-
-    /// Ends this node's links to the log of `group`, if their queue or topic is deleted.
-    fn end_links(&self, group: GroupId) {
-        for is_partition in [false, true] {
-            let key = LinkKey { group, is_partition };
-            let link = self.0.links.lock().get(&key).cloned();
-            if let Some(link) = link.filter(|link| self.is_over(link.queue())) {
-                self.0.links.lock().remove(&key);
-                link.end("the queue was deleted");
-            }
+            components.log.end();
+            self.registry.remove(group);
         }
     }
 
     /// Closes the cursor of a topic that outlives its queue; an open cursor would keep records from being deleted.
-    fn close_cursor(&self, local: &Arc<LocalPartition>, stray: &mut BTreeMap<GroupId, Instant>) {
+    fn close_cursor(&mut self, local: &Arc<LocalPartition>) {
         let open = local.raft().partition(|machine| machine.cursor(CURSOR).is_some()) == Some(true);
         if !open || !local.raft().knows_end() {
-            stray.remove(&local.group());
+            self.stray.remove(&local.group());
             return;
         }
         // An image that is older than the queue does not know it yet.
-        if stray.entry(local.group()).or_insert_with(Instant::now).elapsed() < STRAY {
+        if self.stray.entry(local.group()).or_insert_with(Instant::now).elapsed() < STRAY {
             return;
         }
         let close = Batch(vec![CursorCommand::Close { cursor: CURSOR }]);
-        let payload = Payload::command(Tag::CursorBatch, self.clock().wall_ms(), storage::codec::encode(&close));
+        let payload =
+            Payload::command(Tag::CursorBatch, self.context.clock().wall_ms(), storage::codec::encode(&close));
         let raft = local.raft().clone();
-        self.work("cursor closing", async move {
+        self.context.work("cursor closing", async move {
             if raft.wake().await.is_ok() {
                 let _told_again = raft.propose(vec![payload]).await;
             }

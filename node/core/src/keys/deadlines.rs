@@ -1,9 +1,9 @@
 //! Reads and changes the deadline of a key, be it a string or a stream.
 //! Invariant: a condition is judged on the deadline that the renewal then names.
-use super::ATTEMPTS_MAX;
+use super::{ATTEMPTS_MAX, Keys};
 use crate::access::{Caller, Delete, Describe, Permit, Write};
 use crate::delivery::{Lifetime, StreamHandle};
-use crate::queues::{KeyError, Queues};
+use crate::queues::KeyError;
 
 /// The conditions of a new deadline, which must all hold. A key without a deadline lives longest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,12 +27,12 @@ impl ExpireIf {
     }
 }
 
-impl Queues {
+impl Keys {
     /// `None` if the key does not exist.
     pub async fn key_lifetime(&self, caller: &Caller, key: &str) -> Result<Option<Lifetime>, KeyError> {
-        let stream = self.stream_for(caller, Describe, key)?;
+        let stream = self.queues.stream_for(caller, Describe, key)?;
         Ok(match stream {
-            Some(stream) => Some(self.cursors().stream_lifetime(&stream).await?),
+            Some(stream) => Some(self.streams.stream_lifetime(&stream).await?),
             None => self.find_string(key, false).await?.map(|found| found.lifetime),
         })
     }
@@ -52,7 +52,7 @@ impl Queues {
             None => self.stream_to_change(caller, Describe, key)?.map(Permit::into_inner),
         };
         if let Some(stream) = stream.as_ref().filter(|_| ttl_ms.is_some()) {
-            self.cursors().check_expirable(stream)?;
+            self.streams.check_expirable(stream)?;
         }
 
         for _ in 0..ATTEMPTS_MAX {
@@ -75,22 +75,22 @@ impl Queues {
         ttl_ms: Option<i64>,
         conditions: ExpireIf,
     ) -> Result<Option<bool>, KeyError> {
-        let seen = self.cursors().stream_lifetime(&Permit::node(stream.clone())).await?;
+        let seen = self.streams.stream_lifetime(&Permit::node(stream.clone())).await?;
         if !conditions.holds(seen, ttl_ms) {
             return Ok(Some(false));
         }
 
-        let stream = self.access().authorize(caller, Delete, stream.clone())?;
+        let stream = self.access.authorize(caller, Delete, stream.clone())?;
         if matches!(ttl_ms, Some(..=0)) {
-            self.delete_stream(caller, &stream).await?;
-            self.access().note_change(caller, format_args!("EXPIRE {} 0", stream.name()));
+            self.queues.delete_stream(caller, &stream).await?;
+            self.access.note_change(caller, format_args!("EXPIRE {} 0", stream.name()));
             return Ok(Some(true));
         }
 
-        let is_renewed = self.cursors().renew_stream(&stream, seen, ttl_ms).await?;
+        let is_renewed = self.streams.renew_stream(&stream, seen, ttl_ms).await?;
         // An expiry has no caller, so the audit log names the one that begins a TTL. Renewals would flood it.
         if let Some(ttl_ms) = ttl_ms.filter(|_| is_renewed && seen.at_ms.is_none()) {
-            self.access().note_change(caller, format_args!("PEXPIRE {} {ttl_ms}", stream.name()));
+            self.access.note_change(caller, format_args!("PEXPIRE {} {ttl_ms}", stream.name()));
         }
         Ok(is_renewed.then_some(true))
     }
@@ -107,8 +107,8 @@ impl Queues {
         self.authorize_key(caller, Write, key)?;
         Ok(match ttl_ms {
             _ if !conditions.holds(found.lifetime, ttl_ms) => Some(false),
-            Some(..=0) => self.cursors().erase_found(&found).await?,
-            _ => self.cursors().renew_found(&found, ttl_ms).await?,
+            Some(..=0) => self.streams.erase_found(&found).await?,
+            _ => self.streams.renew_found(&found, ttl_ms).await?,
         })
     }
 }

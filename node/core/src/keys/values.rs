@@ -6,10 +6,10 @@ use futures::future::BoxFuture;
 use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
 use model::stream::{Condition, IdRefusal, KeyEnd, StreamRefusal, Ttl, UnmetCondition, WantedId};
 
-use super::ATTEMPTS_MAX;
+use super::{ATTEMPTS_MAX, Keys};
 use crate::access::{Caller, Permit, Read, Write};
 use crate::delivery::{FoundKey, NewEntry, StreamError, StreamHandle, digest};
-use crate::queues::{KeyError, Queues};
+use crate::queues::KeyError;
 
 /// What a string must be for a change to be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl NewString<'_> {
     }
 }
 
-impl Queues {
+impl Keys {
     pub async fn get_string(&self, caller: &Caller, key: &str) -> Result<Option<Bytes>, KeyError> {
         self.authorize_key(caller, Read, key)?;
         Ok(self.read_string(key).await?.map(|found| found.value))
@@ -100,7 +100,7 @@ impl Queues {
             ValueTest::Absent => Some(0),
             ValueTest::Present | ValueTest::Equal(_) | ValueTest::Unequal(_) => return Ok(None),
         };
-        self.strings_log().map(|log| self.append_string(caller, log, new, key_end)).transpose()
+        self.queues.strings_log().map(|log| self.append_string(caller, log, new, key_end)).transpose()
     }
 
     pub async fn set_string(&self, caller: &Caller, new: &NewString<'_>) -> Result<SetOutcome, KeyError> {
@@ -145,9 +145,9 @@ impl Queues {
     ) -> Result<bool, KeyError> {
         if new.has_expired() {
             let Some(found) = found else { return Ok(true) };
-            return Ok(self.cursors().erase_found(found).await?.is_some());
+            return Ok(self.streams.erase_found(found).await?.is_some());
         }
-        let log = self.ensure_strings_log().await?;
+        let log = self.queues.ensure_strings_log().await?;
         let setting = self.append_string(caller, log, new, Some(found.map_or(0, |found| found.offset + 1)))?;
         setting.await
     }
@@ -176,7 +176,7 @@ impl Queues {
             id: WantedId::NextIf(condition),
             once: Some(&once[..]),
         };
-        let appended = self.cursors().append(&Permit::node(log), &entry)?;
+        let appended = self.streams.append(&Permit::node(log), &entry)?;
         Ok(Box::pin(async move { appended.await.map_or_else(is_set_despite, |_| Ok(true)) }))
     }
 }

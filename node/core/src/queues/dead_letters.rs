@@ -19,8 +19,13 @@ impl Queues {
             return Ok(BTreeMap::new());
         }
 
-        let messages =
-            self.cursors().cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX).await?.messages.into_iter();
+        let messages = self
+            .cursors()
+            .reports()
+            .cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX)
+            .await?
+            .messages
+            .into_iter();
         let ready = messages.filter(|message| message.peeked.state == PeekState::Ready);
 
         let mut origins = BTreeMap::new();

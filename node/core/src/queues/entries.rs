@@ -239,7 +239,7 @@ impl Queues {
         let mut last_revisions = BTreeMap::new();
         let mut entries = Vec::new();
         loop {
-            let page = self.cursors().search_once(stream, span, pattern).await?;
+            let page = self.cursors().streams().search_once(stream, span, pattern).await?;
             for entry in &page.entries {
                 if lists_keys && self.is_replaced(stream, entry, page.seen.next, &mut last_revisions).await? {
                     continue;
@@ -282,7 +282,7 @@ impl Queues {
 
         let later = ReadRange::tail(RangeBound::Offset(offset + 1), 1);
         let later = ReadRange { to: RangeBound::Offset(end), backwards: true, ..later };
-        let found = self.cursors().search(stream, later, &key).await?;
+        let found = self.cursors().streams().search(stream, later, &key).await?;
         let last = found.entries.first().map_or(offset, |last| last.position.offset);
         last_revisions.insert(key, last);
         Ok(offset < last)
@@ -302,7 +302,7 @@ impl Queues {
         let mut found = BTreeMap::new();
         while let Some(run) = wanted.pop() {
             let span = ReadRange::tail(RangeBound::START, PEEK_MAX).within(&run);
-            let page = in_time(Box::pin(self.cursors().search_once(stream, span, subject::REST))).await?;
+            let page = in_time(Box::pin(self.cursors().streams().search_once(stream, span, subject::REST))).await?;
             for report in page.entries.iter().filter_map(|entry| EntryReport::of(stream.queue(), entry)) {
                 found.insert(report.offset, report);
             }

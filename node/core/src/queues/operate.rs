@@ -39,9 +39,10 @@ impl Queues {
     /// Drops the ready messages of a queue.
     pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
         require_cursor(queue)?;
-        let before = self.cursors().counts(queue).await?;
-        let changed = self.cursors().purge(queue).await?;
-        Ok(QueueChange { before, after: self.cursors().counts(queue).await?, changed })
+        let queues = self.cursors().queues();
+        let before = queues.counts(queue).await?;
+        let changed = queues.purge(queue).await?;
+        Ok(QueueChange { before, after: queues.counts(queue).await?, changed })
     }
 
     /// Checks a seek, and returns the queue's log with the offset that the cursor would move to.
@@ -56,17 +57,16 @@ impl Queues {
     /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         require_cursor(queue)?;
+        let queues = self.cursors().queues();
         // Asking for the counts waits until the queue has a leader.
-        let before = self.cursors().counts(queue).await?;
+        let before = queues.counts(queue).await?;
         // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.
         if let SeekTo::Offset(_) = to {
             self.plan_seek(queue, to).await?;
         }
 
-        match self.cursors().ask_queue(queue, Request::Seek(to), &[]).await?.0 {
-            Response::Sought(changed) => {
-                Ok(QueueChange { before, after: self.cursors().counts(queue).await?, changed })
-            }
+        match queues.ask_queue(queue, Request::Seek(to), &[]).await?.0 {
+            Response::Sought(changed) => Ok(QueueChange { before, after: queues.counts(queue).await?, changed }),
             other => Err(ConsumeError::unexpected(&other).into()),
         }
     }

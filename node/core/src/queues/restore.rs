@@ -128,7 +128,7 @@ impl Queues {
 
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
         let stream = Permit::node(StreamHandle::of_queue(queue.clone()));
-        match self.cursors().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
+        match self.cursors().streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
             // A client was first.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
@@ -139,7 +139,7 @@ impl Queues {
     pub async fn continue_restore(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
         let queue = self.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
         let stream = self.access().authorize(caller, Write, StreamHandle::of_queue(queue))?;
-        Ok(self.cursors().load(&stream, step).await?)
+        Ok(self.cursors().streams().load(&stream, step).await?)
     }
 }
 

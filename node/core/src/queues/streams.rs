@@ -94,7 +94,7 @@ impl Queues {
     pub async fn delete_stream(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         self.access().throttle_of(caller).mutate().await;
         self.learn_seal(stream.queue()).await?;
-        self.cursors().check_kind(stream, LogOperation::RedisDelete)?;
+        self.cursors().streams().check_kind(stream, LogOperation::RedisDelete)?;
         Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }

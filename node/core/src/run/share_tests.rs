@@ -106,7 +106,7 @@ impl Scene {
     }
 
     async fn view(&self) -> Option<NamedCursorView> {
-        self.rooms.queues.cursors().describe_cursor(&Permit::node(self.cursor())).await.ok()
+        self.rooms.queues.cursors().consumers().describe_cursor(&Permit::node(self.cursor())).await.ok()
     }
 
     async fn offsets(&self) -> Vec<ShareOffset> {
@@ -298,10 +298,10 @@ async fn a_changed_config_reaches_the_next_request_and_an_idle_cursor() {
 #[tokio::test(start_paused = true)]
 async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     let scene = Scene::new().await;
-    let cursors = scene.rooms.queues.cursors();
+    let consumers = scene.rooms.queues.cursors().consumers();
     scene.configure("share.auto.offset.reset", "earliest").await;
     scene.append(JOBS).await;
-    cursors.open(&Permit::node(scene.cursor()), CursorStart::Offset(0)).await.unwrap();
+    consumers.open(&Permit::node(scene.cursor()), CursorStart::Offset(0)).await.unwrap();
     let theirs = scene.view().await;
 
     let session = scene.started().await;
@@ -309,7 +309,7 @@ async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     assert_eq!(altered, Ok(vec![Err(ShareError::NameTaken)]));
     assert_eq!(scene.view().await, theirs);
 
-    cursors.close(&Permit::node(scene.cursor())).await.unwrap();
+    consumers.close(&Permit::node(scene.cursor())).await.unwrap();
     settle().await;
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 

@@ -84,7 +84,8 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
-    let subscription = rooms.queues.cursors().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
+    let subscription =
+        rooms.queues.cursors().queues().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
 
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(rooms.clock().wall_ms(), None, Some(b"job"));
@@ -216,7 +217,7 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     send_record(&node, group, &trimmed, None).await.unwrap();
     let first_copy = send_record(&node, group, &kept, None).await.unwrap();
     let trim = TrimRequest { keep: TrimStrategy::Newest(1), as_of: None, block: 1, limit: None };
-    assert_eq!(node.rooms().queues.cursors().trim(&Permit::node(stream), trim).await, Ok(1));
+    assert_eq!(node.rooms().queues.cursors().streams().trim(&Permit::node(stream), trim).await, Ok(1));
     node.stop().await;
 
     let node = start_on(disk).await;

@@ -203,7 +203,7 @@ impl ShareFetch<'_> {
         let shares = &self.member.shares;
         let mut turns = FuturesUnordered::new();
         for (cursor, place) in self.parts.iter().filter_map(|part| part.line.as_ref()) {
-            turns.push(shares.cursors().wait_turn(cursor, place, ReadWatermark::default()));
+            turns.push(shares.cursors().wait_queues().wait_turn(cursor, place, ReadWatermark::default()));
         }
         let retries = self.parts.iter().any(|part| part.is_fetched && part.line.is_none());
         tokio::select! {
@@ -265,7 +265,7 @@ impl Part {
         if !self.is_fetched || member.ended.initialized() || !member.is_open(self.response.partition) {
             self.line = None;
         } else if self.line.is_none() {
-            self.line = Some((cursor.clone(), member.shares.cursors().line_place(&cursor, false)));
+            self.line = Some((cursor.clone(), member.shares.cursors().wait_queues().line_place(&cursor, false)));
         }
         self.exchange(member, &cursor, limit, at_least_one).await;
     }
@@ -292,7 +292,7 @@ impl Part {
         let cursors = member.shares.cursors();
         let acknowledgements = std::mem::take(&mut self.acknowledgements);
         let acknowledges = !acknowledgements.is_empty();
-        let handover = cursors.handover();
+        let handover = cursors.consumers().handover();
         let AcquireLimit { records: count, is_exact, bytes } = limit;
         let place = self.line.as_ref().map(|(_, place)| place).filter(|_| count > 0);
         let wanted =
@@ -301,7 +301,8 @@ impl Part {
             return;
         }
 
-        let committing = cursors.acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted);
+        let committing =
+            cursors.share_groups().acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted);
         let outcome = timeout(PARTITION_TIMEOUT, committing).await;
         let Ok(outcome) = outcome else {
             self.line = None;

@@ -119,7 +119,7 @@ impl Shares {
                     "removing a cursor that no longer belongs to a share group"
                 );
                 let cursor = Permit::node(led.cursor.clone());
-                let _or_in_the_next = self.cursors().close_generation(&cursor, led.generation).await;
+                let _or_in_the_next = self.cursors().consumers().close_generation(&cursor, led.generation).await;
             }
         }
     }

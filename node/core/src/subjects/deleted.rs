@@ -18,7 +18,7 @@ impl SubjectSession {
         count: usize,
     ) -> Result<Vec<i64>, StreamError> {
         let _one_of_few = self.subjects.0.searches.acquire().await;
-        let cursors = self.subjects.cursors();
+        let streams = self.subjects.cursors().streams();
         let stream = Permit::node(StreamHandle::clone(stream));
         let mut deleted = Vec::new();
         let mut spans = vec![within];
@@ -26,7 +26,7 @@ impl SubjectSession {
             && let Some(span) = spans.pop()
         {
             let counting = ReadRange::tail(RangeBound::START, 0).within(&span);
-            let present = cursors.read(&stream, counting).await?.left;
+            let present = streams.read(&stream, counting).await?.left;
             if present >= span.end.abs_diff(span.start) {
                 continue;
             }
@@ -36,7 +36,7 @@ impl SubjectSession {
                 continue;
             }
 
-            let page = cursors.read(&stream, ReadRange { count: READ_MAX, ..counting }).await?;
+            let page = streams.read(&stream, ReadRange { count: READ_MAX, ..counting }).await?;
             let end = page.rest.start.clamp(span.start, span.end);
             let mut next = span.start;
             for offset in page.entries.iter().map(|entry| entry.position.offset).chain([end]) {

@@ -44,17 +44,16 @@ impl SubjectSession {
         stream: &Permit<Delete, StreamHandle>,
         purge: PurgeRequest,
     ) -> Result<u64, StreamError> {
+        let streams = self.subjects.cursors().streams();
         // The end is fixed first, so that a call which is repeated takes no newer message.
-        let end = self
-            .subjects
-            .cursors()
+        let end = streams
             .describe(&Permit::node(StreamHandle::clone(stream)))
             .await?
             .next
             .min(purge.before.unwrap_or(i64::MAX));
         let Some(pattern) = purge.pattern.filter(|pattern| pattern != subject::REST) else {
             let trim = TrimRequest { keep: TrimStrategy::Newest(purge.keep), as_of: Some(end), block: 1, limit: None };
-            return self.subjects.cursors().erase_oldest(stream, trim).await;
+            return streams.erase_oldest(stream, trim).await;
         };
 
         let _one_of_few = self.subjects.0.searches.acquire().await;
@@ -67,7 +66,7 @@ impl SubjectSession {
             kept += keeps;
             let going: Vec<Position> = entries.iter().skip(keeps as usize).map(|entry| entry.position).collect();
             if !going.is_empty() {
-                removed += self.subjects.cursors().erase(stream, going).await?;
+                removed += streams.erase(stream, going).await?;
             }
         }
         Ok(removed)
@@ -85,9 +84,10 @@ impl SubjectSession {
             confirmed: true,
             ..ReadRange::tail(RangeBound::Offset(offset), 1)
         };
-        let page = self.subjects.cursors().read(&Permit::node(StreamHandle::clone(stream)), span).await?;
+        let streams = self.subjects.cursors().streams();
+        let page = streams.read(&Permit::node(StreamHandle::clone(stream)), span).await?;
         let Some(entry) = page.entries.first() else { return Ok(false) };
-        self.subjects.cursors().erase(stream, vec![entry.position]).await?;
+        streams.erase(stream, vec![entry.position]).await?;
         Ok(true)
     }
 
@@ -103,7 +103,7 @@ impl SubjectSession {
         let mut bytes = 0;
         let mut left = 0..end;
         while !left.is_empty() {
-            let counts = self.subjects.cursors().count_subjects(stream, patterns, left).await?;
+            let counts = self.subjects.cursors().streams().count_subjects(stream, patterns, left).await?;
             left = counts.rest;
             for (name, found) in counts.subjects {
                 if !all.contains_key(&name) {
@@ -128,7 +128,7 @@ impl SubjectSession {
         pattern: &str,
     ) -> Result<Option<Vec<StreamEntry>>, StreamError> {
         let span = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, PAGE) }.within(left);
-        let page = self.subjects.cursors().search(stream, span, pattern).await?;
+        let page = self.subjects.cursors().streams().search(stream, span, pattern).await?;
         *left = page.rest;
         Ok(Some(page.entries).filter(|entries| !entries.is_empty()))
     }

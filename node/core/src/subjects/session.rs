@@ -357,7 +357,9 @@ impl SubjectSession {
         let copy = cursors::Message { batch, options: PublishOptions::default(), unconfirmed: true };
         Some(
             join_all(
-                queues.into_iter().map(|queue| self.subjects.cursors().publish_to(Permit::node(queue), copy.clone())),
+                queues
+                    .into_iter()
+                    .map(|queue| self.subjects.cursors().queues().publish_to(Permit::node(queue), copy.clone())),
             )
             .map(drop)
             .boxed(),

@@ -125,8 +125,9 @@ impl SubjectSession {
         rules.check_patterns().map_err(StreamFailure::Invalid)?;
         let version = known.map_or(0, |known| known.rules.limits.version) + 1;
         rules.limits.version = version;
+        let streams = self.subjects.cursors().streams();
         if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
-            && self.subjects.cursors().describe(&Permit::node(known.stream.clone())).await?.length > 0
+            && streams.describe(&Permit::node(known.stream.clone())).await?.length > 0
         {
             let why = "max_msgs_per_subject or allow_rollup_hdrs can be enabled only while the stream is empty";
             return Err(StreamFailure::Invalid(why.to_owned()));
@@ -148,7 +149,7 @@ impl SubjectSession {
 
         let stream = Permit::node(self.find(name).ok_or(StreamFailure::Missing)?);
         for _ in 0..LOOKS_MAX {
-            if self.subjects.cursors().usage(&stream).await?.version >= version {
+            if streams.usage(&stream).await?.version >= version {
                 return Ok(());
             }
             sleep(AGAIN).await;

@@ -97,14 +97,15 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let releases = releases_for(client, &seen, &known.config, &config).await?;
     let rules = rules(client, &cursor, &known.with(config), view.rules)?;
-    client.cursors().replace_rules(&cursor, view.generation, rules).await?;
+    let consumers = client.cursors().consumers();
+    consumers.replace_rules(&cursor, view.generation, rules).await?;
     if !releases.is_empty() {
-        client.cursors().settle_leases(&cursor, &releases).await?;
+        consumers.settle_leases(&cursor, &releases).await?;
     }
     if let Some(offset) = again {
-        client.cursors().seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
+        consumers.seek_cursor(&cursor, CursorStart::Offset(offset)).await?;
     }
-    describe(client, &cursor, &client.cursors().describe_cursor(&seen).await?)
+    describe(client, &cursor, &consumers.describe_cursor(&seen).await?)
 }
 
 /// Announces a consumer that begins paused.
@@ -157,7 +158,7 @@ async fn finished_view(
     cursor: &Permit<Describe, NamedCursor>,
 ) -> std::result::Result<NamedCursorView, StreamError> {
     loop {
-        let view = client.cursors().describe_cursor(cursor).await?;
+        let view = client.cursors().consumers().describe_cursor(cursor).await?;
         if !view.rules.leases.as_deref().is_some_and(Leases::is_unfinished) {
             return Ok(view);
         }
@@ -186,7 +187,7 @@ async fn releases_for(
         return Ok(Vec::new());
     }
     let all = PendingQuery { from: Id::ZERO, to: Id::MAX, consumer: None, min_idle_ms: 0, count: usize::MAX };
-    let pending = client.cursors().pending(cursor, all).await?;
+    let pending = client.cursors().consumers().pending(cursor, all).await?;
 
     let limit = json::limit(config.acks.max_deliver).unwrap_or(u64::MAX);
     let verdict = LeaseVerdict::Release { delay_ms: 0 };
@@ -200,7 +201,7 @@ fn is_reader(client: &Client, cursor: &NamedCursor, new: &Consumer, stream: &str
         && new.paused_until_ms.is_none()
         && stream.retention == Retention::Limits
         && client.session.listening(&cursor.stream).is_ok()
-        && client.cursors().allows_readers()
+        && client.cursors().readers().allows_readers()
 }
 
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
@@ -223,7 +224,11 @@ async fn check_among_others(
         return Ok(());
     }
 
-    let views = client.cursors().cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?).await?;
+    let views = client
+        .cursors()
+        .consumers()
+        .cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?)
+        .await?;
     let others = views.iter().filter(|other| other.name != cursor.name);
     let others: Vec<&Leases> = others.filter_map(|other| other.rules.consumer_leases()).collect();
     let own = Leases { subjects: config.filter(), consumers_max, ..Leases::default() };
@@ -239,7 +244,7 @@ fn rules(client: &Client, cursor: &NamedCursor, consumer: &Consumer, before: Rul
         return Ok(rules);
     }
     let permit = client.session.access().authorize(&client.session.caller, AlterConfigs, cursor.clone())?;
-    Ok(client.cursors().with_changes(&client.session.caller, &permit, rules, &changes)?)
+    Ok(client.cursors().consumers().with_changes(&client.session.caller, &permit, rules, &changes)?)
 }
 
 async fn open(
@@ -264,18 +269,19 @@ async fn open(
     let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
+    let consumers = client.cursors().consumers();
     if between.is_empty() {
-        return Ok(client.cursors().open_with(cursor, from, rules, consumers_max).await?);
+        return Ok(consumers.open_with(cursor, from, rules, consumers_max).await?);
     }
 
     // Nobody may take from the cursor until it has passed over the older messages of each subject.
     let paused_until_ms = consumer.paused_until_ms;
     let leases = Some(Box::new(Leases { expires_ms: Some(UNFINISHED_MS), paused_until_ms, ..Leases::default() }));
-    client.cursors().open_with(cursor, from, Rules { leases, ..Rules::default() }, consumers_max).await?;
-    client.cursors().skip(cursor, &between).await?;
+    consumers.open_with(cursor, from, Rules { leases, ..Rules::default() }, consumers_max).await?;
+    consumers.skip(cursor, &between).await?;
     let seen = client.session.authorize_consumer(Describe, cursor, consumer.ephemeral.as_ref())?;
-    let generation = client.cursors().describe_cursor(&seen).await?.generation;
-    Ok(client.cursors().replace_rules(cursor, generation, rules).await?)
+    let generation = consumers.describe_cursor(&seen).await?.generation;
+    Ok(consumers.replace_rules(cursor, generation, rules).await?)
 }
 
 async fn open_reader(
@@ -285,14 +291,15 @@ async fn open_reader(
     of_stream: &stream::Config,
     rules: Rules,
 ) -> Result<()> {
+    let readers = client.cursors().readers();
     if !skips_between(config, of_stream) {
         let from = first_offsets(client, cursor, config, of_stream).await?[0];
-        return Ok(client.cursors().open_reader(cursor, from, 0, rules).await?);
+        return Ok(readers.open_reader(cursor, from, 0, rules).await?);
     }
     let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
     let at_end = ReadRange { confirmed: true, ..ReadRange::tail(RangeBound::END, 0) };
-    let end = client.cursors().read(&stream, at_end).await?.rest.start;
-    Ok(client.cursors().open_reader(cursor, 0, end, rules).await?)
+    let end = client.cursors().streams().read(&stream, at_end).await?.rest.start;
+    Ok(readers.open_reader(cursor, 0, end, rules).await?)
 }
 
 /// Whether the consumer passes over older messages between those with which it begins.
@@ -311,10 +318,9 @@ async fn first_offsets(
     of_stream: &stream::Config,
 ) -> Result<Vec<i64>> {
     let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
+    let streams = client.cursors().streams();
     let offset_of = async |mark| {
-        Result::Ok(
-            client.cursors().read(&stream, ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) }).await?.rest.start,
-        )
+        Result::Ok(streams.read(&stream, ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) }).await?.rest.start)
     };
     let mut patterns = config.filter();
     if patterns.is_empty() {
@@ -341,8 +347,7 @@ async fn first_offsets(
             for pattern in &patterns {
                 let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) }
                     .within(&(last.unwrap_or(0)..end));
-                last = client
-                    .cursors()
+                last = streams
                     .search(&stream, newest, pattern)
                     .await?
                     .entries
@@ -400,7 +405,7 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
     if !Consumer::of(&view)?.config.durable_name.is_empty() {
         client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
     }
-    client.cursors().close_generation(&cursor, view.generation).await?;
+    client.cursors().consumers().close_generation(&cursor, view.generation).await?;
     client.consumers.lock().remove(&(stream.to_owned(), name.to_owned()));
 
     // Requests run side by side, and the cursor cannot tell a second deletion from a repeated attempt of the first.
@@ -414,7 +419,13 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
 /// The consumers that the client may see.
 async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, NamedCursorView)>> {
     let stream = client.session.stream_for(Describe, stream).await?;
-    let named = client.cursors().cursors_of(&stream).await?.into_iter().map(|view| (stream.cursor(&view.name), view));
+    let named = client
+        .cursors()
+        .consumers()
+        .cursors_of(&stream)
+        .await?
+        .into_iter()
+        .map(|view| (stream.cursor(&view.name), view));
     let is_shown = |(cursor, view): &(NamedCursor, NamedCursorView)| {
         Consumer::of(view).is_ok() && client.session.access().may(&client.session.caller, Operation::Describe, cursor)
     };

@@ -67,7 +67,15 @@ impl Request {
 
 async fn find(client: &Client, stream: &Permit<Read, cursors::StreamHandle>, request: &Request) -> Result<StreamEntry> {
     let (span, pattern) = request.span()?;
-    client.cursors().search(stream, span, pattern).await?.entries.into_iter().next().ok_or_else(Failure::no_message)
+    client
+        .cursors()
+        .streams()
+        .search(stream, span, pattern)
+        .await?
+        .entries
+        .into_iter()
+        .next()
+        .ok_or_else(Failure::no_message)
 }
 
 pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
@@ -154,7 +162,7 @@ pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value
         return Ok(json!({"success": true}));
     }
 
-    let view = client.cursors().describe(&client.session.stream_for(Describe, name).await?).await?;
+    let view = client.cursors().streams().describe(&client.session.stream_for(Describe, name).await?).await?;
     if (view.start..view.next).contains(&offset) {
         return Err(Failure::new(400, 10043, format!("sequence {} not found", offset + 1)));
     }

@@ -147,7 +147,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHand
         .session
         .listening(stream)
         .map_or_else(|_| StreamConfig::foreign(&client.session.name_of(stream)), |it| StreamConfig::of(&it));
-    let usage = client.cursors().usage(stream).await?;
+    let usage = client.cursors().streams().usage(stream).await?;
     let view = usage.view;
 
     let mut state = json!({
@@ -207,7 +207,7 @@ pub async fn account(client: &Client) -> Result<Value> {
     let streams = client.session.all_listening();
     let count = streams.len();
     let asked = streams.into_iter().take(DESCRIPTIONS_MAX).map(|(stream, _)| stream);
-    let usages = stream::iter(asked).map(|stream| async move { client.cursors().usage(&stream).await.ok() });
+    let usages = stream::iter(asked).map(|stream| async move { client.cursors().streams().usage(&stream).await.ok() });
     let usages: Vec<_> = usages.buffer_unordered(AT_ONCE).collect().await;
 
     let limits = [

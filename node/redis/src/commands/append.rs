@@ -136,10 +136,11 @@ impl<'a> Add<'a> {
         earlier: &mut EarlierAdds,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
         let policy = self.trimming.policy.unwrap_or_default();
+        let streams = client.cursors().streams();
         let trim = match self.trimming.trim(client.shared.block_entries()) {
             // The trim comes after the append, too late to refuse the command.
             Some(trim) => {
-                client.cursors().check_trim(stream, policy)?;
+                streams.check_trim(stream, policy)?;
                 Some((client.also(Delete, stream)?, trim))
             }
             None => None,
@@ -159,7 +160,7 @@ impl<'a> Add<'a> {
             id: making_room.map_or(self.id, |keep| self.id.with_trim(keep)),
             once: self.once.as_deref(),
         };
-        let appended = client.cursors().append(stream, &entry)?;
+        let appended = streams.append(stream, &entry)?;
         let (decided, with_this) = oneshot::channel();
         let earlier = earlier.replace(with_this);
 
@@ -177,7 +178,7 @@ impl<'a> Add<'a> {
             if let Some((stream, trim)) = trim.filter(|_| are_earlier_decided) {
                 // The entry is stored, so the client must get its id. The next trim makes up for one that fails.
                 let trim = TrimRequest { as_of: Some(position.offset + 1), ..trim };
-                drop(Box::pin(client.cursors().trim_with(&stream, trim, policy)).await);
+                drop(Box::pin(streams.trim_with(&stream, trim, policy)).await);
             }
             Ok(id_reply(position.id))
         }))
@@ -207,7 +208,9 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
             None if !add.may_create => return Ok(Reply::Null),
             None => client.queues().create_stream(&client.caller(), add.key).await?,
             Some(stream) => match add.begin(client, &stream, &mut None)?.await {
-                Err(Failure::NoKey) => drop(client.cursors().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await),
+                Err(Failure::NoKey) => {
+                    client.cursors().queues().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await;
+                }
                 added => return added,
             },
         }
@@ -230,12 +233,12 @@ pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
     let trim = trimming.trim(client.shared.block_entries()).ok_or_else(Failure::syntax)?;
     let policy = trimming.policy.unwrap_or_default();
-    Ok(client.cursors().trim_with(&client.stream(Delete, key)?, trim, policy).await?.into())
+    Ok(client.cursors().streams().trim_with(&client.stream(Delete, key)?, trim, policy).await?.into())
 }
 
 pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let stream = client.stream(Delete, words.name()?)?;
-    Ok(client.cursors().remove(&stream, &words.ids()?).await?.into())
+    Ok(client.cursors().streams().remove(&stream, &words.ids()?).await?.into())
 }
 
 pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
@@ -252,7 +255,8 @@ pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
 
     let stream = client.stream(Write, key)?;
-    let view = client.cursors().describe(&client.also(Describe, &stream)?).await?;
+    let streams = client.cursors().streams();
+    let view = streams.describe(&client.also(Describe, &stream)?).await?;
     let smaller = |than| Err(Failure::err(format!("The ID specified in XSETID is smaller than {than}")));
     if last.id < view.last_removed.max(last.removed.unwrap_or_default()) {
         return smaller("max_deleted_entry_id");
@@ -260,7 +264,7 @@ pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     if last.added.is_some_and(|added| added < view.length) {
         return Err(Failure::err("The entries_added specified in XSETID is smaller than the target stream length"));
     }
-    match client.cursors().set_last(&stream, last).await {
+    match streams.set_last(&stream, last).await {
         Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater))) => smaller("the target stream top item"),
         set => Ok(set.map(|()| Reply::OK)?),
     }

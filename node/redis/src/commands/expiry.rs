@@ -1,5 +1,5 @@
 //! EXPIRE, TTL and their relatives, for strings and streams, and the four forms in which Redis writes a time.
-use node_core::queues::ExpireIf;
+use node_core::keys::ExpireIf;
 use wire::resp::{Reply, Verb, shown};
 
 use crate::client::Client;
@@ -75,18 +75,18 @@ pub async fn expire(client: &Client, mut words: Words<'_>, form: TimeForm, comma
     let time = Words(std::slice::from_ref(time)).integer()?;
     let ttl_ms = form.ttl_ms(time, client.shared.clock().wall_ms()).ok_or_else(|| invalid_time(command))?;
 
-    let is_changed = client.queues().expire_key(&client.caller(), key, Some(ttl_ms), conditions).await?;
+    let is_changed = client.keys().expire_key(&client.caller(), key, Some(ttl_ms), conditions).await?;
     Ok(Reply::Integer(is_changed.into()))
 }
 
 pub async fn persist(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let conditions = ExpireIf { has_one: true, ..ExpireIf::default() };
-    Ok(Reply::Integer(client.queues().expire_key(&client.caller(), words.name()?, None, conditions).await?.into()))
+    Ok(Reply::Integer(client.keys().expire_key(&client.caller(), words.name()?, None, conditions).await?.into()))
 }
 
 /// TTL and EXPIRETIME, rounded to their unit.
 pub async fn deadline(client: &Client, mut words: Words<'_>, form: TimeForm) -> Result<Reply> {
-    let lifetime = client.queues().key_lifetime(&client.caller(), words.name()?).await?.ok_or(Failure::NoKey)?;
+    let lifetime = client.keys().key_lifetime(&client.caller(), words.name()?).await?.ok_or(Failure::NoKey)?;
     let ms = if form.is_absolute { lifetime.at_ms } else { lifetime.left_ms };
     Ok(Reply::Integer(ms.map_or(-1, |ms| ms.saturating_add(form.unit_ms / 2) / form.unit_ms)))
 }

@@ -5,7 +5,7 @@ use model::controller::security::Operation;
 use model::controller::topology::LogOperation;
 use node_core::access::{Delete, Permit};
 use node_core::delivery::StreamHandle;
-use node_core::queues::{KeyPage, KeyType};
+use node_core::keys::{KeyPage, KeyType};
 use wire::resp::{Glob, Reply};
 
 use super::range::GATHERED_BYTES_MAX;
@@ -17,11 +17,11 @@ use crate::words::Words;
 const GLOB_BYTES_MAX: usize = 1_024;
 
 pub async fn exists(client: &Client, words: Words<'_>) -> Result<Reply> {
-    Ok(client.queues().key_types(&client.caller(), &words.names()?).await?.len().into())
+    Ok(client.keys().key_types(&client.caller(), &words.names()?).await?.len().into())
 }
 
 pub async fn type_of(client: &Client, words: Words<'_>) -> Result<Reply> {
-    let types = client.queues().key_types(&client.caller(), &words.names()?).await?;
+    let types = client.keys().key_types(&client.caller(), &words.names()?).await?;
     Ok(Reply::Status(match types.first() {
         Some(KeyType::Stream) => "stream",
         Some(KeyType::String) => "string",
@@ -36,7 +36,7 @@ fn stream_names(client: &Client) -> Vec<String> {
 }
 
 pub async fn count(client: &Client) -> Result<usize> {
-    Ok(client.queues().count_strings(&client.caller()).await? + stream_names(client).len())
+    Ok(client.keys().count_strings(&client.caller()).await? + stream_names(client).len())
 }
 
 /// KEYS.
@@ -46,7 +46,7 @@ pub async fn matching(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let mut bytes = 0;
     let mut next = Some(0);
     while let Some(from) = next {
-        let mut page = client.queues().list_strings(&client.caller(), from).await?;
+        let mut page = client.keys().list_strings(&client.caller(), from).await?;
         page.keys.retain(|key| pattern.is_match(key));
         let added: usize = page.keys.iter().map(String::len).sum();
         bytes += added;
@@ -79,7 +79,7 @@ pub async fn scan(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
     let mut page = KeyPage::default();
     if wants("string") {
-        page = client.queues().list_strings(&client.caller(), from).await?;
+        page = client.keys().list_strings(&client.caller(), from).await?;
     }
     if wants("stream") && from == 0 {
         page.keys.extend(stream_names(client));
@@ -93,18 +93,18 @@ pub async fn delete(client: &Client, words: Words<'_>) -> Result<Reply> {
     let mut streams = Vec::new();
     let mut others = Vec::new();
     for key in words.names()? {
-        match client.queues().stream_to_change(&caller, Delete, key)? {
+        match client.keys().stream_to_change(&caller, Delete, key)? {
             Some(stream) => streams.push(stream),
             None => others.push(key),
         }
     }
     // The keys go together or not at all.
     for stream in &streams {
-        client.cursors().check_kind(stream, LogOperation::RedisDelete)?;
+        client.cursors().streams().check_kind(stream, LogOperation::RedisDelete)?;
     }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());
-    let strings = client.queues().delete_strings(&caller, others).await?;
+    let strings = client.keys().delete_strings(&caller, others).await?;
     delete_all(client, &streams).await?;
     Ok((streams.len() + strings).into())
 }
@@ -129,7 +129,7 @@ pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
             streams.push(client.also(Delete, &stream)?);
         }
     }
-    client.queues().flush_strings(&client.caller()).await?;
+    client.keys().flush_strings(&client.caller()).await?;
     delete_all(client, &streams).await?;
     client.audit("FLUSHALL");
     Ok(Reply::OK)

@@ -139,7 +139,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
     let keys: Vec<&str> = sources.iter().map(|source| source.key).collect();
     let began = Instant::now();
     let until = options.block.filter(|_| may_block).map(|block| began + block);
-    let handover = client.cursors().handover();
+    let handover = client.cursors().consumers().handover();
     let places = Mutex::default();
     let mut reader = Reader { client, handover: &handover, places: &places, options, began, until, is_first: true };
     reader.check(&keys).await?;
@@ -210,7 +210,10 @@ fn may_answer_nothing(sources: &[Source<'_>], options: Options<'_>) -> bool {
 fn note_blocked<'a>(client: &'a Client, keys: &[&str], member: Option<Member<'_>>) -> BlockedRead<'a> {
     let streams = keys.iter().filter_map(|key| client.queues().stream(key).ok().flatten());
     let logs: Vec<_> = streams.map(|stream| stream.group()).collect();
-    client.cursors().note_blocked(&logs, member.map(|Member { group, consumer }| GroupConsumer { group, consumer }))
+    client
+        .cursors()
+        .reports()
+        .note_blocked(&logs, member.map(|Member { group, consumer }| GroupConsumer { group, consumer }))
 }
 
 async fn send(client: &Client, news: Vec<(&str, Found<'_>)>) -> Result<Reply> {
@@ -262,7 +265,7 @@ impl<'a> Reader<'a> {
     async fn check_one(self, key: &str, member: Member<'_>) -> Result<()> {
         let checked = async {
             if !self.is_down(&self.client.group(Read, key, member.group)?.stream) {
-                self.client.cursors().check_group(&self.client.group(Describe, key, member.group)?).await?;
+                self.client.cursors().consumers().check_group(&self.client.group(Describe, key, member.group)?).await?;
             }
             Ok(())
         };
@@ -348,11 +351,11 @@ impl<'a> Reader<'a> {
     }
 
     async fn read(self, source: &mut Source<'a>) -> Result<Found<'a>> {
-        let cursors = self.client.cursors();
+        let streams = self.client.cursors().streams();
         let stream = self.client.stream(Read, source.key)?;
         let after = match source.begin {
             Begin::After(id) => id,
-            _ => cursors.describe(&self.client.also(Describe, &stream)?).await?.last,
+            _ => streams.describe(&self.client.also(Describe, &stream)?).await?.last,
         };
 
         let span = match source.begin {
@@ -366,23 +369,24 @@ impl<'a> Reader<'a> {
         if source.begin == Begin::New {
             source.begin = Begin::After(after);
         }
-        let page = cursors.read(&stream, span).await?;
+        let page = streams.read(&stream, span).await?;
         if !page.entries.is_empty() {
             return self.keep(&page.entries);
         }
         source.begin = Begin::After(after);
-        Ok(Found::Nothing(Box::pin(async move { drop(cursors.wait(&stream, page.seen).await) })))
+        Ok(Found::Nothing(Box::pin(async move { drop(streams.wait(&stream, page.seen).await) })))
     }
 
     async fn take(self, member: Member<'_>, source: &Source<'_>) -> Result<Found<'a>> {
-        let cursors = self.client.cursors();
+        let wait_queues = self.client.cursors().wait_queues();
+        let consumers = self.client.cursors().consumers();
         let cursor = self.client.group(Read, source.key, member.group)?;
         if let Begin::After(after) = source.begin {
             let owned = self.owned(&cursor, member.consumer, after).await?;
             return Ok(Found::Owned(cursor, owned));
         }
 
-        let new_place = || Arc::new(cursors.line_place(&cursor, false));
+        let new_place = || Arc::new(wait_queues.line_place(&cursor, false));
         let place = self.places.lock().entry(cursor.stream.group()).or_insert_with(new_place).clone();
         let mut seen = ReadWatermark::default();
         let mut claim = IdleClaim::default();
@@ -390,7 +394,7 @@ impl<'a> Reader<'a> {
         if !self.is_down(&cursor.stream) {
             let mut take = TakeRequest { consumer: member.consumer.to_owned(), count: self.options.count };
             if let Some(min_idle_ms) = self.options.min_idle_ms {
-                claim = Box::pin(cursors.claim_idle(&cursor, take.clone(), min_idle_ms, self.handover)).await?;
+                claim = Box::pin(consumers.claim_idle(&cursor, take.clone(), min_idle_ms, self.handover)).await?;
                 take.count = take.count.saturating_sub(claim.messages.len());
             }
             if take.count == 0 {
@@ -413,21 +417,21 @@ impl<'a> Reader<'a> {
         Ok(Found::Nothing(Box::pin(async move {
             tokio::select! {
                 biased;
-                _ = cursors.wait_turn(&cursor, &place, seen) => {}
-                _ = cursors.wait_idle(&cursor, &claim), if may_claim => {}
+                _ = wait_queues.wait_turn(&cursor, &place, seen) => {}
+                _ = consumers.wait_idle(&cursor, &claim), if may_claim => {}
             }
         })))
     }
 
     async fn take_new(self, cursor: &Permit<Read, NamedCursor>, take: TakeRequest, place: &LinePlace) -> Result<Page> {
-        let cursors = self.client.cursors();
+        let consumers = self.client.cursors().consumers();
         // Accepted entries cannot go back, so those of NOACK are handed over by themselves.
-        let own = cursors.handover();
+        let own = consumers.handover();
         let handover = if self.options.needs_ack { self.handover } else { &own };
-        let page = cursors.take_in_line(cursor, take, self.until.and(Some(place)), handover).await?;
+        let page = consumers.take_in_line(cursor, take, self.until.and(Some(place)), handover).await?;
         if !self.options.needs_ack {
             self.client.hand_over(&own, self.began)?;
-            cursors.accept(cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
+            consumers.accept(cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
         }
         Ok(page)
     }
@@ -466,7 +470,7 @@ impl<'a> Reader<'a> {
             let of = ClaimTarget::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
             let claim =
                 ClaimRequest { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
-            let (claimed, goes_on) = self.client.cursors().claim(cursor, claim, self.handover).await?;
+            let (claimed, goes_on) = self.client.cursors().consumers().claim(cursor, claim, self.handover).await?;
             next = goes_on.filter(|_| self.client.output.keep(size_of_val(&claimed.messages[..])).is_ok());
             owned.extend(claimed.messages);
         }

@@ -3,7 +3,8 @@ use std::mem::discriminant;
 
 use futures::future::BoxFuture;
 use model::stream::Ttl;
-use node_core::queues::{KeyError, NewString, SetOutcome, ValueTest};
+use node_core::keys::{NewString, SetOutcome, ValueTest};
+use node_core::queues::KeyError;
 use wire::resp::{Reply, Unknown, Verb};
 
 use super::expiry::{TimeForm, invalid_time};
@@ -86,22 +87,22 @@ fn set_reply(verb: Verb, is_set: bool) -> Reply {
 /// Sends a SET on its way, unless it must run alone: to read first, to make the strings' log, or to be refused.
 pub fn begin_set(client: &Client, verb: Verb, words: Words<'_>) -> Option<BoxFuture<'static, Result<Reply>>> {
     let new = parse(verb, words, client.shared.clock().wall_ms()).ok()?;
-    let setting = client.queues().begin_set(&client.caller(), &new).ok()??;
+    let setting = client.keys().begin_set(&client.caller(), &new).ok()??;
     Some(Box::pin(async move { setting.await.map(|is_set| set_reply(verb, is_set)).map_err(Failure::from) }))
 }
 
 pub async fn set(client: &Client, words: Words<'_>, verb: Verb) -> Result<Reply> {
     let new = parse(verb, words, client.shared.clock().wall_ms())?;
-    let SetOutcome { is_set, previous } = client.queues().set_string(&client.caller(), &new).await?;
+    let SetOutcome { is_set, previous } = client.keys().set_string(&client.caller(), &new).await?;
     Ok(if new.wants_previous { previous.into() } else { set_reply(verb, is_set) })
 }
 
 pub async fn get(client: &Client, mut words: Words<'_>) -> Result<Reply> {
-    Ok(client.queues().get_string(&client.caller(), words.name()?).await?.into())
+    Ok(client.keys().get_string(&client.caller(), words.name()?).await?.into())
 }
 
 pub async fn take(client: &Client, mut words: Words<'_>) -> Result<Reply> {
-    Ok(client.queues().take_string(&client.caller(), words.name()?, ValueTest::Present).await?.into())
+    Ok(client.keys().take_string(&client.caller(), words.name()?, ValueTest::Present).await?.into())
 }
 
 /// DELEX, which without a condition is DEL.
@@ -115,7 +116,7 @@ pub async fn delete_if(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let invalid = || Failure::err("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
     let test = take_comparison(&mut words)?.ok_or_else(invalid)?;
 
-    match client.queues().take_string(&client.caller(), key, test).await {
+    match client.keys().take_string(&client.caller(), key, test).await {
         Err(KeyError::WrongType) => Err(Failure::err("Key should be of string type if conditions are specified")),
         taken => Ok(Reply::Integer(taken?.is_some().into())),
     }

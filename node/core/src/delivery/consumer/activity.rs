@@ -1,13 +1,19 @@
 //! Tells a log's followers when the consumers of its groups last asked in vain. Such a take writes nothing, so the next
 //! leader would show a polling consumer as idle since its last message. A lost notice costs only that figure.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
 use model::level::Level;
+use model::stream::{ConsumerView, CursorRef};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::delivery::{Cursors, Handle};
+use crate::delivery::Handle;
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::proposals::Result;
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, ConsumerSeen};
 
@@ -17,55 +23,105 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 const RECENT_MS: i64 = 2_500;
 /// The consumers of one request.
 const CONSUMERS_MAX: usize = 1_024;
+/// The consumers whose last empty take a leader remembers.
+const SEEN_MAX: usize = 16 << 10;
 
-impl Cursors {
+/// When the consumers of one log were last active. These times hold in any term, so a new leader keeps them.
+pub(crate) struct ConsumerActivity {
+    log: Arc<Handle>,
+    /// When consumers last asked and got nothing, which is not written; by their cursor and their name.
+    seen_ms: Mutex<BTreeMap<(CursorRef, String), i64>>,
+    /// Notified when a consumer has asked and got nothing.
+    has_seen: Notify,
+}
+
+impl ConsumerActivity {
+    pub(super) fn new(log: Arc<Handle>) -> Self {
+        Self { log, seen_ms: Mutex::default(), has_seen: Notify::new() }
+    }
+
+    pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
+        self.lock_bounded().insert((which, consumer), now_ms);
+        self.has_seen.notify_one();
+    }
+
+    pub(super) fn forget_cursor(&self, which: CursorRef) {
+        self.seen_ms.lock().retain(|(of, _), _| *of != which);
+    }
+
+    pub(super) fn forget_consumer(&self, which: CursorRef, consumer: String) {
+        self.seen_ms.lock().remove(&(which, consumer));
+    }
+
+    /// Apply forgets idle consumers without telling the leader.
+    fn lock_bounded(&self) -> MutexGuard<'_, BTreeMap<(CursorRef, String), i64>> {
+        let mut seen_ms = self.seen_ms.lock();
+        if seen_ms.len() >= SEEN_MAX {
+            seen_ms.clear();
+        }
+        seen_ms
+    }
+
+    pub(super) fn consumers(&self, which: CursorRef, after: Option<String>) -> Result<Vec<ConsumerView>> {
+        let mut page: Vec<ConsumerView> = self.log.named(which, |cursor, _| {
+            cursor
+                .consumers()
+                .skip_while(|one| after.as_ref().is_some_and(|after| one.name <= *after))
+                .take(PAGE_MAX)
+                .collect()
+        })?;
+        let seen_ms = self.seen_ms.lock();
+        for consumer in &mut page {
+            let asked = seen_ms.get(&(which, consumer.name.clone()));
+            consumer.seen_ms = consumer.seen_ms.max(asked.copied().unwrap_or(i64::MIN));
+        }
+        Ok(page)
+    }
+
     /// Never returns.
-    pub(crate) async fn share_seen(self, handle: Arc<Handle>) {
+    pub(crate) async fn share_seen(&self) {
         loop {
-            handle.of_named.has_seen.notified().await;
-            let notices = timeout(NOTICE_INTERVAL, self.tell_followers(&handle));
+            self.has_seen.notified().await;
+            let notices = timeout(NOTICE_INTERVAL, self.tell_followers());
             let _or_lost = Box::pin(join(notices, sleep(NOTICE_INTERVAL))).await;
         }
     }
 
-    async fn tell_followers(&self, handle: &Handle) {
-        if self.image().require(Level::V5).is_err() {
+    async fn tell_followers(&self) {
+        if self.log.context.image().require(Level::V5).is_err() {
             return;
         }
-        let recent = handle.seen_since(self.clock().wall_ms() - RECENT_MS);
+        let recent = self.seen_since(self.log.wall_ms() - RECENT_MS);
         let mut requests = Vec::new();
-        for voter in handle.local.raft().status_now().voters {
+        for voter in self.log.local.raft().status_now().voters {
             let node = voter.node();
-            if node == self.node_id() || !self.is_alive(node) {
+            if node == self.log.context.node_id() || !self.log.context.is_alive(node) {
                 continue;
             }
             for some in recent.chunks(CONSUMERS_MAX) {
                 let request = Request::Stream(Call::Seen(some.to_vec()));
-                requests.push(self.send_request(node, handle.local.group(), request, Vec::new()));
+                requests.push(self.log.context.send_request(node, self.log.local.group(), request, Vec::new()));
             }
         }
         join_all(requests).await;
     }
-}
 
-impl Handle {
     /// The consumers of a cursor with leases are nodes, whose idle time no client sees.
     fn seen_since(&self, since_ms: i64) -> Vec<ConsumerSeen> {
         let mut recent = Vec::new();
-        for ((cursor, consumer), at_ms) in &self.of_named.cache().seen_ms {
+        for ((cursor, consumer), at_ms) in self.seen_ms.lock().iter() {
             if *at_ms >= since_ms {
                 recent.push(ConsumerSeen { cursor: *cursor, consumer: consumer.clone(), at_ms: *at_ms });
             }
         }
-        recent.retain(|seen| self.named(seen.cursor, |cursor, _| cursor.leases().is_none()) == Ok(true));
+        recent.retain(|seen| self.log.named(seen.cursor, |cursor, _| cursor.leases().is_none()) == Ok(true));
         recent
     }
 
     pub(crate) fn note_seen(&self, notice: Vec<ConsumerSeen>) {
-        let mut cache = self.of_named.cache();
-        cache.bound_seen();
+        let mut seen_ms = self.lock_bounded();
         for ConsumerSeen { cursor, consumer, at_ms } in notice {
-            let known_ms = cache.seen_ms.entry((cursor, consumer)).or_insert(at_ms);
+            let known_ms = seen_ms.entry((cursor, consumer)).or_insert(at_ms);
             *known_ms = at_ms.max(*known_ms);
         }
     }

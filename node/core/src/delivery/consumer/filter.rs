@@ -1,161 +1,195 @@
-//! Counts the unread messages that pass a cursor's filter, for reports. Writes nothing, so a sleeping log stays asleep.
-//! The counts are remembered, so that a report reads only what has changed, or what the last one had no time for.
-use std::collections::BTreeMap;
-use std::ops::Range;
+//! Advances a cursor past the unread records that its filter does not pass. Invariant: filtering makes counts exact and
+//! takes cheap, but no delivery relies on it, since each take applies the filter again.
+mod count;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
-use model::stream::{Cursor, CursorRef};
+use model::stream::{Change, Command, Cursor, CursorRef};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::cache::{Counted, CountedStretch};
-use super::leader::pull::needs_filtering;
-use crate::delivery::dispatch::stream_calls::Result;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::subject_index::Matches;
-use crate::delivery::{Cursors, Handle};
+use crate::delivery::proposals::Result;
+use crate::delivery::records::Visible;
+use crate::delivery::subject_index::SubjectIndex;
+use crate::delivery::{Handle, StreamEntry};
 use crate::rpc::streams::CallError;
 
-/// The matches of one stretch, which is counted anew once one of its messages is taken.
-const COUNTED_MAX: usize = 32 << 10;
+/// How long one call filters. The gateway's next attempt goes on.
+pub(super) const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What waits for a cursor with a filter.
-pub(crate) struct Passing {
-    /// The unread messages that are known to pass.
-    pub count: u64,
-    /// The unread messages for which there was no time.
-    pub unfiltered: u64,
-    /// The offset of the oldest message that is pending, or known to pass.
-    pub oldest: Option<i64>,
+/// Applies the filters of one log's cursors, and remembers how far each filter has come.
+pub(crate) struct CursorFilters {
+    log: Arc<Handle>,
+    index: Arc<SubjectIndex>,
+    /// The offset below which all unread messages pass a cursor's filter.
+    filtered: Mutex<BTreeMap<CursorRef, i64>>,
+    /// What reports have counted beyond that offset.
+    counted: Mutex<BTreeMap<CursorRef, count::Counted>>,
 }
 
-impl Cursors {
-    /// Takes the time of each read from `budget`, and begins none without.
-    pub(crate) async fn passing(&self, handle: &Handle, name: &str, budget: &mut Duration) -> Result<Passing> {
-        let found = handle.machine(|machine| {
-            let (which, cursor) = machine.stream().cursor(name)?;
-            Some((which, cursor.filter().to_vec(), machine.last_stable_offset()))
-        })?;
-        let (which, patterns, end) = found.ok_or(CallError::Retry)?;
-        let filtered = handle.of_named.cache().filtered.get(&which).copied().unwrap_or(0);
-        let mut known = handle.stretches(which, &patterns);
+impl CursorFilters {
+    pub(super) fn new(log: Arc<Handle>, index: Arc<SubjectIndex>) -> Self {
+        Self { log, index, filtered: Mutex::default(), counted: Mutex::default() }
+    }
 
-        let mut stretches = BTreeMap::new();
-        let mut from = filtered;
-        while let Some(first) = handle.first_unread(which, from..end)? {
-            let stretch = match known.get(&first).copied() {
-                Some(stretch) if handle.count_unread(which, first..stretch.end)? == stretch.unread => stretch,
-                _ if budget.is_zero() => break,
-                _ => {
-                    let next = known.range(first + 1..).next().map_or(end, |(next, _)| end.min(*next));
-                    let began = Instant::now();
-                    let read = self.read_stretch(handle, which, &patterns, first..next).await;
-                    *budget = budget.saturating_sub(began.elapsed());
-                    read?
-                }
-            };
-            from = stretch.end;
-            append(&mut stretches, first, stretch);
+    /// The offset below which all unread messages pass the cursor's filter, if the filter has run.
+    pub(crate) fn position(&self, which: CursorRef) -> Option<i64> {
+        self.filtered.lock().get(&which).copied()
+    }
+
+    pub(super) fn forget_position(&self, which: CursorRef) {
+        self.filtered.lock().remove(&which);
+    }
+
+    /// Forgets the positions and counts of all cursors except those in `open`.
+    pub(super) fn retain(&self, open: &BTreeSet<CursorRef>) {
+        self.filtered.lock().retain(|of, _| open.contains(of));
+        self.counted.lock().retain(|of, _| open.contains(of));
+    }
+
+    pub(super) fn clear(&self) {
+        self.filtered.lock().clear();
+        self.counted.lock().clear();
+    }
+
+    /// Whether a record passes the cursor's filter.
+    pub(super) fn passes(&self, patterns: &[String], entry: &StreamEntry) -> bool {
+        if patterns.is_empty() {
+            return true;
         }
-
-        let beyond: u64 = stretches.values().map(|stretch| stretch.passing).sum();
-        let oldest = [
-            handle.named(which, |cursor, machine| cursor.oldest_pending(machine.stream(), machine.stable_extent()))?,
-            handle.first_unread(which, 0..filtered)?,
-            stretches.values().find_map(|stretch| stretch.first_passing),
-        ];
-        stretches.append(&mut known.split_off(&from));
-        handle.of_named.cache().counted.insert(which, Counted { patterns, stretches });
-
-        Ok(Passing {
-            count: handle.count_unread(which, 0..filtered)? + beyond,
-            unfiltered: handle.count_unread(which, from..end)?,
-            oldest: oldest.into_iter().flatten().min(),
-        })
+        let subject = entry.subject(&self.log.queue.name);
+        patterns.iter().any(|pattern| model::subject::matches(pattern, &subject))
     }
 
-    /// The first unread offsets from `from` on that pass the cursor's filter; `None` if all do.
-    pub(crate) async fn peek_passing(
-        &self,
-        handle: &Handle,
-        name: &str,
-        from: i64,
-        count: usize,
-    ) -> Result<Option<Vec<i64>>> {
-        let found = handle.machine(|machine| {
-            let (which, cursor) =
-                machine.stream().cursor(name).filter(|(_, cursor)| needs_filtering(cursor, machine))?;
-            Some((which, cursor.filter().to_vec(), machine.last_stable_offset()))
+    /// Skips unread records that the cursor's filter does not pass, until more than `wanted` are known to pass or the
+    /// log's present end is reached. Returns that end, which the count of unread messages is true for.
+    pub(crate) async fn apply_filter(&self, which: CursorRef, wanted: u64, until: Instant) -> Result<i64> {
+        let filter = self.log.named(which, |cursor, machine| {
+            needs_filtering(cursor, machine).then(|| (cursor.filter().to_vec(), machine.last_stable_offset()))
         })?;
-        let Some((which, patterns, end)) = found else { return Ok(None) };
+        let Some((patterns, end)) = filter else { return Ok(i64::MAX) };
 
-        let first = handle.first_unread(which, from..end)?.unwrap_or(end);
-        let mut offsets = self.matching(handle, &patterns, first..end, count, false).await?.offsets;
-        handle.named(which, |cursor, machine| {
-            offsets.retain(|offset| cursor.is_unread(*offset, machine.stable_extent()))
-        })?;
-        Ok(Some(offsets))
-    }
-
-    /// Counts the unread messages at the beginning of `span`.
-    async fn read_stretch(
-        &self,
-        handle: &Handle,
-        which: CursorRef,
-        patterns: &[String],
-        span: Range<i64>,
-    ) -> Result<CountedStretch> {
-        let Matches { mut offsets, rest } = self.matching(handle, patterns, span.clone(), COUNTED_MAX, false).await?;
-        let end = rest.start.min(span.end);
-        handle.named(which, |cursor, machine| {
-            let extent = machine.stable_extent();
-            offsets.retain(|offset| cursor.is_unread(*offset, extent) && machine.stream().has(*offset, extent));
-            CountedStretch {
-                end,
-                unread: unread(cursor, machine, span.start..end).map(|(from, to)| to.abs_diff(from)).sum(),
-                passing: offsets.len() as u64,
-                first_passing: offsets.first().copied(),
+        loop {
+            let filtered = self.position(which).unwrap_or(0);
+            let ranges: Vec<(i64, i64)> = self.log.named(which, |cursor, machine| {
+                let is_enough = cursor.unread_before(filtered, machine.stream(), machine.stable_extent()) > wanted;
+                let within = Extent { start: filtered.max(machine.log_start()), next: end };
+                if is_enough { Vec::new() } else { cursor.unread(within).take(PAGE_MAX).collect() }
+            })?;
+            let Some(&(_, ranges_end)) = ranges.last() else { return Ok(end) };
+            if Instant::now() >= until {
+                return Err(CallError::Retry);
             }
-        })
+
+            let mut matches = self.index.matching(&patterns, ranges[0].0..ranges_end, PAGE_MAX, false).await?;
+            // One command skips to the next match, however far that is.
+            while matches.offsets.is_empty() && !matches.rest.is_empty() && Instant::now() < until {
+                matches = self.index.matching(&patterns, matches.rest, PAGE_MAX, false).await?;
+            }
+            let upto = matches.rest.start.min(ranges_end);
+            let skipped = without(&ranges, matches.offsets.into_iter(), upto);
+            if self.log.named(which, |cursor, _| cursor.filter() != patterns)? {
+                return Err(CallError::Retry);
+            }
+            if skipped != Ranges::default() {
+                self.log.proposals.run(Command::Change(which, Change::Skip(skipped))).await?;
+            }
+            self.filtered.lock().insert(which, upto);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Skips the markers before the first unread record of a cursor that gets aborted records. Otherwise only a take
+    /// would, and a share group without members would lag for ever.
+    pub(crate) async fn skip_markers(&self, which: CursorRef) -> Result<()> {
+        let filtered = self.position(which).unwrap_or(0);
+        let offsets: Vec<i64> = self.log.named(which, |cursor, machine| {
+            let next = if Visible::of(cursor) == Visible::Uncommitted { machine.markers_end() } else { 0 };
+            let unread = cursor.unread(Extent { start: machine.log_start(), next });
+            let present = unread.flat_map(|(from, to)| machine.stream().present(from, to));
+            present.flat_map(|(from, to)| from..to).take(PAGE_MAX).collect()
+        })?;
+        let Some(&last) = offsets.last().filter(|_| offsets[0] >= filtered) else { return Ok(()) };
+
+        // The read ends with the first batch of records.
+        let located =
+            self.log.context.records().stored_batches(Visible::Uncommitted, &self.log.local, &offsets, 1).await;
+        let located = located.map_err(|_| CallError::Retry)?;
+        if !located.missing.is_empty() {
+            let markers = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
+            self.log.proposals.run(Command::Change(which, Change::Skip(markers))).await?;
+        }
+        self.filtered.lock().insert(which, located.upto.min(last + 1));
+        Ok(())
+    }
+
+    /// At most how many unread messages pass the cursor's filter, if all below `filtered` do. Counts to the log's end,
+    /// since new messages may have replaced earlier ones, whose keys a listing would lack if it ended here.
+    pub(super) async fn unread_passing(&self, which: CursorRef, filtered: i64) -> Result<u64> {
+        let (known, first, patterns) = self.log.named(which, |cursor, machine| {
+            let extent = machine.stable_extent();
+            let beyond = Extent { start: filtered.max(extent.start), ..extent };
+            let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
+            (cursor.unread_before(filtered, machine.stream(), extent), first, cursor.filter().to_vec())
+        })?;
+        let Some((from, _)) = first else { return Ok(known) };
+        if known == 0 {
+            return self.index.count_to_end(&patterns, from).await;
+        }
+        Ok(known + self.index.count_matching(&patterns, from..i64::MAX).await?)
+    }
+
+    /// Keeps the limits of an interest stream whose records apply could not filter, as far as all filters have come.
+    pub(crate) async fn trim_behind_filters(&self) -> Result<()> {
+        let filtered = self.filtered.lock().clone();
+        let owed = self.log.machine(|machine| machine.stream().owed_trim(&filtered, machine.extent()))?;
+        if let Some(before) = owed {
+            self.log.proposals.run(Command::Trim { before }).await?;
+        }
+        Ok(())
     }
 }
 
-impl Handle {
-    fn stretches(&self, which: CursorRef, patterns: &[String]) -> BTreeMap<i64, CountedStretch> {
-        let cache = self.of_named.cache();
-        let counted = cache.counted.get(&which).filter(|counted| counted.patterns == patterns);
-        counted.map(|counted| counted.stretches.clone()).unwrap_or_default()
-    }
-
-    fn first_unread(&self, which: CursorRef, span: Range<i64>) -> Result<Option<i64>> {
-        self.named(which, |cursor, machine| unread(cursor, machine, span).next().map(|(first, _)| first))
-    }
-
-    fn count_unread(&self, which: CursorRef, span: Range<i64>) -> Result<u64> {
-        self.named(which, |cursor, machine| unread(cursor, machine, span).map(|(from, to)| to.abs_diff(from)).sum())
-    }
+/// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
+/// neither do they reach a cursor without one. For a cursor that gets aborted records, see `skip_markers`.
+fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
+    !cursor.filter().is_empty() || (machine.has_transactions() && Visible::of(cursor) == Visible::Committed)
 }
 
-/// The ranges of `span` that are unread and not removed.
-fn unread<'a>(
-    cursor: &'a Cursor,
-    machine: &'a PartitionMachine,
-    span: Range<i64>,
-) -> impl Iterator<Item = (i64, i64)> + 'a {
-    let within = Extent { start: span.start.max(machine.log_start()), next: span.end };
-    cursor.unread(within).flat_map(move |(from, to)| machine.stream().present(from, to))
+/// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
+fn without(ranges: &[(i64, i64)], offsets: impl Iterator<Item = i64>, end: i64) -> Ranges {
+    let mut offsets = offsets.peekable();
+    let mut left = Vec::new();
+    for &(mut from, to) in ranges {
+        while let Some(offset) = offsets.next_if(|offset| *offset < to) {
+            left.push((from, offset));
+            // An offset before the range is not unread, and neither is what lies between them.
+            from = from.max(offset + 1);
+        }
+        left.push((from, to.min(end)));
+    }
+    Ranges::of(left)
 }
 
-/// Joins short stretches, so that their number grows with the pages of a backlog, and not with the reports about it.
-fn append(stretches: &mut BTreeMap<i64, CountedStretch>, first: i64, next: CountedStretch) {
-    if let Some(last) = stretches.values_mut().next_back()
-        && last.unread + next.unread <= PAGE_MAX as u64
-    {
-        last.end = next.end;
-        last.unread += next.unread;
-        last.passing += next.passing;
-        last.first_passing = last.first_passing.or(next.first_passing);
-    } else {
-        stretches.insert(first, next);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unread_offsets_that_were_read_and_do_not_pass_are_skipped() {
+        let skipped = without(&[(0, 4), (6, 7), (9, 20), (30, 40)], [1, 2, 6, 10].into_iter(), 15);
+        assert_eq!(skipped.within(40), Some(vec![(0, 1), (3, 4), (9, 10), (11, 15)]));
+        assert_eq!(without(&[(5, 7)], [5, 6].into_iter(), 7), Ranges::default());
+    }
+
+    #[test]
+    fn a_match_between_the_unread_ranges_skips_no_pending_message() {
+        let skipped = without(&[(0, 2), (8, 12)], [3, 9].into_iter(), 12);
+        assert_eq!(skipped.within(12), Some(vec![(0, 2), (8, 9), (10, 12)]));
     }
 }

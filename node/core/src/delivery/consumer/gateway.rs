@@ -1,37 +1,45 @@
 //! The gateway's side of named cursors. Invariant: a take, a claim and an opening keep one token through all their
 //! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
 pub(crate) mod handover;
-pub(crate) mod pull;
+mod pull;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, is_topic_name};
 use model::level::Level;
 use model::stream::{Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
 use crate::delivery::dead_letters::keeps_letters;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::stream::gateway::{LOOKUPS_MAX, StreamError, unexpected};
+use crate::delivery::stream::gateway::{LOOKUPS_MAX, StreamError, StreamGateway, unexpected};
 use crate::delivery::{
-    ClaimRequest, ClaimTarget, CursorStart, Cursors, Handover, IdleClaim, LinePlace, NamedCursor, Page, PendingQuery,
+    ClaimRequest, ClaimTarget, CursorStart, Handover, IdleClaim, LinePlace, NamedCursor, Page, PendingQuery,
     StreamHandle, TakeRequest,
 };
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
-impl NamedCursor {
-    pub(crate) fn call(&self, call: CursorCall) -> Call {
-        Call::Cursor(self.name.clone(), call)
-    }
+/// Sends the requests of this node's consumers to the leaders of their logs. Cheap to clone.
+#[derive(Clone)]
+pub struct ConsumerGateway {
+    streams: StreamGateway,
+    /// The places for the takes that are being given back.
+    giving_back: Arc<Semaphore>,
 }
 
-impl Cursors {
+impl ConsumerGateway {
+    pub(crate) fn new(streams: StreamGateway) -> Self {
+        Self { streams, giving_back: Arc::new(Semaphore::new(handover::GIVEN_BACK_MAX)) }
+    }
+
     /// Creates the cursor, unless one of its name exists.
     pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let open = Call::Open { name: cursor.name.clone(), token: rand::random(), from };
-        self.change(&cursor.stream, open).await.map(drop)
+        self.streams.change(&cursor.stream, open).await.map(drop)
     }
 
     /// As [`Self::open`], for a client that takes an existing cursor for its own group.
@@ -55,7 +63,7 @@ impl Cursors {
     async fn group_view(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let view = self.view_of(cursor).await?;
         if view.rules.leases.is_some() {
-            self.check_kind(&cursor.stream, LogOperation::RedisUseConsumer)?;
+            self.streams.check_kind(&cursor.stream, LogOperation::RedisUseConsumer)?;
         }
         Ok(view)
     }
@@ -78,7 +86,7 @@ impl Cursors {
         cursor: &Permit<Delete, NamedCursor>,
         generation: u64,
     ) -> Result<(), StreamError> {
-        match self.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
+        match self.streams.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
             // An attempt whose response was lost may have closed it.
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),
             closed => closed.map(drop),
@@ -87,7 +95,7 @@ impl Cursors {
 
     /// Moves the cursor forward or back. Pending messages stay pending.
     pub async fn seek_cursor(&self, cursor: &Permit<Read, NamedCursor>, to: CursorStart) -> Result<(), StreamError> {
-        self.change(&cursor.stream, cursor.call(CursorCall::Seek(to))).await.map(drop)
+        self.streams.change(&cursor.stream, cursor.call(CursorCall::Seek(to))).await.map(drop)
     }
 
     /// Sets rules by name, as [`Rules::set`] takes them. The caller must be allowed to write to a dead-letter topic.
@@ -98,7 +106,7 @@ impl Cursors {
         changes: Vec<(String, String)>,
     ) -> Result<(), StreamError> {
         self.with_changes(caller, cursor, Rules::default(), &changes)?;
-        self.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
+        self.streams.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
     }
 
     /// Checks changes of rules as [`Self::configure`] does, and makes them to `rules` alone.
@@ -112,8 +120,8 @@ impl Cursors {
         let before = rules.dead_letter_topic.clone();
         changes.iter().try_for_each(|(name, value)| rules.set(name, value))?;
         if let Some(target) = rules.dead_letter_topic.clone().filter(|target| before.as_ref() != Some(target)) {
-            self.0.cluster.access().authorize(caller, Write, Resource::topic(&target))?;
-            let image = self.image();
+            self.streams.context().cluster().access().authorize(caller, Write, Resource::topic(&target))?;
+            let image = self.streams.context().image();
             let own = cursor.stream.queue().topic;
             let is_unfit = image.topic(&target).is_some_and(|topic| topic.id == own || !keeps_letters(&image, topic));
             if is_unfit || !is_topic_name(DEFAULT_VHOST, &target) {
@@ -167,13 +175,13 @@ impl Cursors {
     pub async fn accept(&self, cursor: &Permit<Read, NamedCursor>, ids: &[Id]) -> Result<u64, StreamError> {
         let mut accepted = 0;
         for some in ids.chunks(PAGE_MAX) {
-            accepted += self.change(&cursor.stream, cursor.call(CursorCall::Accept(some.to_vec()))).await?;
+            accepted += self.streams.change(&cursor.stream, cursor.call(CursorCall::Accept(some.to_vec()))).await?;
         }
         Ok(accepted)
     }
 
-    /// Gives pending messages to a consumer; [`Self::fetch`] has their records. Also returns the id at which a scan
-    /// goes on, unless it has reached the last pending message.
+    /// Gives pending messages to a consumer; [`StreamGateway::fetch`] has their records. Also returns the id at which
+    /// a scan goes on, unless it has reached the last pending message.
     pub async fn claim(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -195,7 +203,7 @@ impl Cursors {
             let call = CursorCall::Claim { claim: part, token };
             let (outcome, _) = match claim.terms.count {
                 Count::Add => handover.call(cursor, token, call).await?,
-                Count::Keep | Count::Set(_) => self.call(&cursor.stream, cursor.call(call)).await?,
+                Count::Keep | Count::Set(_) => self.streams.call(&cursor.stream, cursor.call(call)).await?,
             };
             match outcome {
                 Outcome::Claimed(claimed, next) => {
@@ -210,7 +218,7 @@ impl Cursors {
     }
 
     /// Gives a consumer the pending messages that have been idle longest, and for `min_idle_ms` at least.
-    /// [`Self::fetch`] has their records.
+    /// [`StreamGateway::fetch`] has their records.
     pub async fn claim_idle(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -218,7 +226,7 @@ impl Cursors {
         min_idle_ms: i64,
         handover: &Handover,
     ) -> Result<IdleClaim, StreamError> {
-        self.image.borrow().require(Level::V5)?;
+        self.streams.context().image.borrow().require(Level::V5)?;
         let token = rand::random();
         loop {
             match handover
@@ -237,22 +245,22 @@ impl Cursors {
     /// Waits until a claim may find more than the `last`, and the log has a leader. Writes nothing; cancel safe.
     pub async fn wait_idle(&self, cursor: &Permit<Read, NamedCursor>, last: &IdleClaim) -> Result<(), StreamError> {
         sleep(Duration::from_millis(last.wait_ms)).await;
-        Box::pin(self.wait_for(&cursor.stream, Call::Describe)).await
+        Box::pin(self.streams.wait_for(&cursor.stream, Call::Describe)).await
     }
 
     /// Makes up to `count` dead messages unread again, in this cursor alone, and returns their number.
     pub async fn revive(&self, cursor: &Permit<Read, NamedCursor>, count: u64) -> Result<u64, StreamError> {
-        self.change(&cursor.stream, cursor.call(CursorCall::Revive(count))).await
+        self.streams.change(&cursor.stream, cursor.call(CursorCall::Revive(count))).await
     }
 
     /// Returns whether the consumer is new.
     pub async fn add_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<bool, StreamError> {
-        Ok(self.change(&cursor.stream, cursor.call(CursorCall::AddConsumer(name.to_owned()))).await? > 0)
+        Ok(self.streams.change(&cursor.stream, cursor.call(CursorCall::AddConsumer(name.to_owned()))).await? > 0)
     }
 
     /// Returns how many messages the consumer owned. They are pending no more.
     pub async fn remove_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<u64, StreamError> {
-        self.change(&cursor.stream, cursor.call(CursorCall::RemoveConsumer(name.to_owned()))).await
+        self.streams.change(&cursor.stream, cursor.call(CursorCall::RemoveConsumer(name.to_owned()))).await
     }
 
     /// All cursors and readers of a log, by name. The caller shows those that its client may see.
@@ -260,7 +268,7 @@ impl Cursors {
         &self,
         stream: &Permit<Describe, StreamHandle>,
     ) -> Result<Vec<NamedCursorView>, StreamError> {
-        let (mut views, parts) = match self.call(stream, Call::Cursors).await? {
+        let (mut views, parts) = match self.streams.call(stream, Call::Cursors).await? {
             (Outcome::Cursors(views), parts) => (views.0, parts),
             (other, _) => return Err(unexpected(&other)),
         };
@@ -279,13 +287,13 @@ impl Cursors {
         self.view_of(cursor).await
     }
 
-    pub(crate) async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
+    async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let mut views = self.views(&cursor.stream, cursor.call(CursorCall::Describe)).await?;
         views.pop().ok_or(StreamRefusal::NoCursor.into())
     }
 
     async fn views(&self, stream: &StreamHandle, call: Call) -> Result<Vec<NamedCursorView>, StreamError> {
-        match self.call(stream, call).await?.0 {
+        match self.streams.call(stream, call).await?.0 {
             Outcome::Cursors(views) => Ok(views.0),
             other => Err(unexpected(&other)),
         }
@@ -296,7 +304,7 @@ impl Cursors {
         let mut all: Vec<ConsumerView> = Vec::new();
         loop {
             let after = all.last().map(|last| last.name.clone());
-            let outcome = self.call(&cursor.stream, cursor.call(CursorCall::Consumers { after })).await?.0;
+            let outcome = self.streams.call(&cursor.stream, cursor.call(CursorCall::Consumers { after })).await?.0;
             let Outcome::Consumers(some) = outcome else { return Err(unexpected(&outcome)) };
             let is_last = some.len() < PAGE_MAX;
             all.extend(some);
@@ -314,7 +322,7 @@ impl Cursors {
     ) -> Result<Vec<Pending>, StreamError> {
         let mut all = Vec::new();
         loop {
-            let outcome = self.call(&cursor.stream, cursor.call(CursorCall::Pending(query.clone()))).await?.0;
+            let outcome = self.streams.call(&cursor.stream, cursor.call(CursorCall::Pending(query.clone()))).await?.0;
             let Outcome::Pending(some) = outcome else { return Err(unexpected(&outcome)) };
             let next = some.last().filter(|_| some.len() == PAGE_MAX).and_then(|last| last.position.id.next());
             query.count = query.count.saturating_sub(some.len());

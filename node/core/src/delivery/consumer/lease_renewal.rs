@@ -10,8 +10,9 @@ use model::stream::{LeaseVerdict, Leases, Receipt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::gateway::ConsumerGateway;
 use crate::access::{Permit, Read};
-use crate::delivery::{Cursors, Leased, NamedCursor, Page};
+use crate::delivery::{Leased, NamedCursor, Page};
 
 /// The most leases that are renewed for one connection.
 const HELD_MAX: usize = 16_384;
@@ -101,7 +102,7 @@ impl HeldLeases {
     }
 
     /// Begins anew all leases that have not ended.
-    pub async fn renew(&self, cursors: &Cursors) {
+    pub async fn renew(&self, gateway: &ConsumerGateway) {
         let mut renewals = BTreeMap::new();
         self.0.send_modify(|state| {
             state.forget_ended();
@@ -113,7 +114,7 @@ impl HeldLeases {
         });
 
         let calls: Vec<_> =
-            renewals.values().map(|(cursor, receipts)| cursors.settle_leases(cursor, receipts)).collect();
+            renewals.values().map(|(cursor, receipts)| gateway.settle_leases(cursor, receipts)).collect();
         let _or_next_time = timeout(RENEW_TIMEOUT, join_all(calls)).await;
 
         self.0.send_modify(|state| {

@@ -13,16 +13,19 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use super::{BACKOFF, Outbox};
+use crate::delivery::PublishOptions;
 use crate::delivery::records::Visible;
-use crate::delivery::{CURSOR, Cursors, Handle, PublishOptions};
+use crate::delivery::served_log::{CURSOR, Handle};
+use crate::log_limit::LogLimit;
 use crate::message::{is_marked, marked, record};
 
 /// How the names of a dead letter's own headers begin.
 const PREFIX: &str = "__dlq.errors.";
 
 struct OfNamed<'a> {
-    cursors: &'a Cursors,
     handle: &'a Handle,
+    /// By name, the topics that do not take a share group's dead letters.
+    unfit_targets: &'a LogLimit,
     which: CursorRef,
 }
 
@@ -37,7 +40,7 @@ impl OfNamed<'_> {
         let Some(name) = self.cursor(|cursor| cursor.rules().dead_letter_topic.clone())? else {
             return Some(Vec::new());
         };
-        let image = self.cursors.image();
+        let image = self.handle.context.image();
         let topic = match self.is_share() {
             true => self.fit_for_share(&image, &name)?,
             false => image.topic(&name).filter(|topic| keeps_letters(&image, topic))?,
@@ -54,7 +57,7 @@ impl OfNamed<'_> {
     fn fit_for_share<'i>(&self, image: &'i Image, name: &str) -> Option<&'i Arc<Topic>> {
         let target = share_target(image, name, self.handle.queue.topic);
         if let Err(why) = target
-            && self.handle.of_named.unfit_targets.count(name).is_some()
+            && self.unfit_targets.count(name).is_some()
         {
             tracing::warn!(
                 topic = name,
@@ -149,7 +152,7 @@ impl Outbox for OfNamed<'_> {
             letter = marked(letter);
         }
         letter.push_with_headers(
-            self.cursors.clock().stamp_ms(),
+            self.handle.context.clock().stamp_ms(),
             record.key.as_deref().filter(|_| is_copy),
             record.value.as_deref().filter(|_| is_copy),
             &headers,
@@ -158,41 +161,29 @@ impl Outbox for OfNamed<'_> {
     }
 }
 
-impl Handle {
-    /// The named cursors that have dead letters to send, if the log is led here.
-    pub(crate) fn with_letters(&self) -> Vec<CursorRef> {
-        let with_letters = self.local.raft().partition(|machine| {
-            let dead = machine.stream().cursors().filter(|(_, cursor)| cursor.set().counts(0).dead_pending > 0);
-            dead.map(|(which, _)| which).collect()
-        });
-        with_letters.filter(|_| self.is_open()).unwrap_or_default()
+/// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
+pub(crate) async fn send_named_letters(handle: &Handle) {
+    let unfit_targets = LogLimit::default();
+    let mut pauses = BACKOFF;
+    loop {
+        let sources = handle.with_letters();
+        if sources.is_empty() {
+            handle.has_letters.notified().await;
+            continue;
+        }
+
+        let rounds = sources.into_iter().map(|which| named_round(handle, &unfit_targets, which));
+        if join_all(rounds).await.contains(&true) {
+            pauses.reset();
+        } else {
+            sleep(pauses.take()).await;
+        }
     }
 }
 
-impl Cursors {
-    /// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
-    pub(crate) async fn send_named_letters(self, handle: Arc<Handle>) {
-        let mut pauses = BACKOFF;
-        loop {
-            let sources = handle.with_letters();
-            if sources.is_empty() {
-                handle.of_named.has_letters.notified().await;
-                continue;
-            }
-
-            let rounds = sources.into_iter().map(|which| self.named_round(&handle, which));
-            if join_all(rounds).await.contains(&true) {
-                pauses.reset();
-            } else {
-                sleep(pauses.take()).await;
-            }
-        }
-    }
-
-    /// Returns whether the round has got further.
-    async fn named_round(&self, handle: &Handle, which: CursorRef) -> bool {
-        let round = self.round(handle, OfNamed { cursors: self, handle, which }).await;
-        let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));
-        join_all(commands.map(|command| handle.of_named.turns.run(command))).await.iter().any(Result::is_ok)
-    }
+/// Returns whether the round has got further.
+async fn named_round(handle: &Handle, unfit_targets: &LogLimit, which: CursorRef) -> bool {
+    let round = super::round(handle, OfNamed { handle, unfit_targets, which }).await;
+    let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));
+    join_all(commands.map(|command| handle.proposals.run(command))).await.iter().any(Result::is_ok)
 }

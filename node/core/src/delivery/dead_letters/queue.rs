@@ -11,11 +11,13 @@ use tokio::time::sleep;
 
 use super::{BACKOFF, Outbox};
 use crate::access::Permit;
-use crate::delivery::{CURSOR, Cursors, Handle, Message, PublishError, PublishOptions, Topology};
+use crate::delivery::queue::gateway::QueueGateway;
+use crate::delivery::served_log::{CURSOR, Handle};
+use crate::delivery::{Message, PublishError, PublishOptions, Topology};
 use crate::message::{Content, Death};
 
 pub(crate) struct OfQueue<'a> {
-    pub(crate) cursors: &'a Cursors,
+    pub(crate) gateway: &'a QueueGateway,
     pub(crate) handle: &'a Handle,
     pub(crate) topology: &'a dyn Topology,
     /// This round has brought the image up to date.
@@ -54,7 +56,7 @@ impl Outbox for OfQueue<'_> {
         let mut letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
 
         // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
-        let image = self.cursors.image();
+        let image = self.handle.context.image();
         let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
         if queue.is_some_and(|queue| queue.kind().has_subjects()) {
             letter.key = None;
@@ -71,7 +73,7 @@ impl OfQueue<'_> {
         let reason = self.set(|set| set.exception(offset).dead)??.reason;
         Some((
             Content::from_batch(batch, offset, queue)?,
-            Death { queue, reason, at_ms: self.cursors.clock().stamp_ms() },
+            Death { queue, reason, at_ms: self.handle.context.clock().stamp_ms() },
         ))
     }
 
@@ -86,7 +88,7 @@ impl OfQueue<'_> {
         let Some((batch, options)) = self.letter(batch, offset, first.partition_group) else { return };
         let message = Message { batch, options, unconfirmed: true };
         let sent = targets.iter().map(async |target| {
-            let publish = || self.cursors.publish_to(Permit::node(target.clone()), message.clone());
+            let publish = || self.gateway.publish_to(Permit::node(target.clone()), message.clone());
             while publish().await.is_err_and(|error| error != PublishError::NotFound) {
                 sleep(BACKOFF.longest()).await;
             }

@@ -9,10 +9,10 @@ use model::partition::{Extent, PartitionMachine};
 use model::stream::{Change, Command, Cursor, CursorRef, DeleteScope, Deletion, Id, Receipt, Take};
 use tokio::time::Instant;
 
-use crate::delivery::dispatch::stream_calls::{Result, extent_of};
-use crate::delivery::key_order::Share;
+use super::budget::Share;
+use crate::delivery::proposals::Result;
 use crate::delivery::records::Visible;
-use crate::delivery::{Cursors, Handle};
+use crate::delivery::served_log::{Handle, extent_of};
 use crate::rpc::streams::CallError;
 
 /// A window that no take has used for this long returns its share of the node's budget.
@@ -35,9 +35,34 @@ impl Windows {
         self.0.retain(|_, (.., used)| used.elapsed() < UNUSED);
     }
 
-    /// `None` unless the cursor is ordered, and [`Cursors::read_ahead`] has made its window.
+    /// `None` unless the cursor is ordered, and [`Self::read_ahead`] has made its window.
     pub(crate) fn of(&mut self, which: CursorRef) -> Option<&mut Window> {
         self.0.get_mut(&which).map(|(window, ..)| window)
+    }
+
+    /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
+    pub(crate) async fn read_ahead(&mut self, handle: &Handle, which: CursorRef, count: usize) -> Result<()> {
+        let next = handle.named(which, |cursor, machine| {
+            let by = cursor.rules().ordered_by.as_ref()?;
+            let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
+            let new = || (Window::new(owned()), handle.key_share(Some(which)), Instant::now());
+            let (window, share, used) = self.0.entry(which).or_insert_with(new);
+            *used = Instant::now();
+
+            let is_short = free(window, cursor, machine, count).len() < count;
+            // A message that waits for its retry is pending.
+            share.exempt(window, cursor.owned_count());
+            window.allow(share.count(window.size()));
+            let can_read = window.can_read(extent_of(cursor, machine).next);
+            let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
+            share.count(window.size() + wanted.offsets.len());
+            Some((Visible::of(cursor), by.clone(), wanted))
+        })?;
+
+        if let Some(((visible, by, wanted), window)) = next.zip(self.of(which)) {
+            window.learn(handle.read_keys(visible, &by, wanted).await.map_err(|_| CallError::Retry)?);
+        }
+        Ok(())
     }
 
     /// Tells operators which windows are full after a turn.
@@ -163,37 +188,4 @@ fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wante
         let unread = cursor.unread(Extent { start: start.max(from), next });
         unread.flat_map(|(from, to)| machine.stream().present(from, to))
     })
-}
-
-impl Cursors {
-    /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
-    pub(crate) async fn read_ahead(
-        &self,
-        handle: &Handle,
-        windows: &mut Windows,
-        which: CursorRef,
-        count: usize,
-    ) -> Result<()> {
-        let next = handle.named(which, |cursor, machine| {
-            let by = cursor.rules().ordered_by.as_ref()?;
-            let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
-            let new = || (Window::new(owned()), self.key_share(handle, Some(which)), Instant::now());
-            let (window, share, used) = windows.0.entry(which).or_insert_with(new);
-            *used = Instant::now();
-
-            let is_short = free(window, cursor, machine, count).len() < count;
-            // A message that waits for its retry is pending.
-            share.exempt(window, cursor.owned_count());
-            window.allow(share.count(window.size()));
-            let can_read = window.can_read(extent_of(cursor, machine).next);
-            let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
-            share.count(window.size() + wanted.offsets.len());
-            Some((Visible::of(cursor), by.clone(), wanted))
-        })?;
-
-        if let Some(((visible, by, wanted), window)) = next.zip(windows.of(which)) {
-            window.learn(self.read_keys(visible, handle, &by, wanted).await.map_err(|_| CallError::Retry)?);
-        }
-        Ok(())
-    }
 }

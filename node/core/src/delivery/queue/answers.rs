@@ -2,7 +2,7 @@
 //! Released builds must decode them, so they travel as other variants; only this file knows as which.
 use model::{GroupId, NodeId};
 
-use crate::delivery::Cursors;
+use crate::delivery::context::DeliveryContext;
 use crate::rpc::queues::{ConsumerRefused, Request, Response, Unpublished};
 
 /// The outcome of a message whose leader was deposed before its commit. The gateway resends the message, as after
@@ -31,7 +31,7 @@ impl GatewayState {
     }
 }
 
-impl Cursors {
+impl DeliveryContext {
     /// Asks `gateway` for its consumers of the queue in `group`; `None` if the gateway does not answer. The request is
     /// queued before this returns.
     pub(crate) fn ask_gateway(

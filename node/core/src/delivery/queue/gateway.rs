@@ -4,21 +4,22 @@ mod holder;
 mod link;
 mod state;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, TryFutureExt};
 use model::GroupId;
-use model::controller::Image;
 use model::controller::topology::Queue;
 use model::stream::{Position, WantedId};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub use self::link::Subscription;
 pub(crate) use self::link::{BACKOFF, Link};
 use crate::access::{Permit, Read, Write};
-use crate::delivery::Cursors;
+use crate::delivery::context::DeliveryContext;
 use crate::delivery::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::rpc::queues::{QueueCounts, Request, Response};
 
@@ -31,9 +32,9 @@ pub(crate) const METADATA_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// A partition and a queue that comes to live in it have a link each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LinkKey {
-    pub(crate) group: GroupId,
-    pub(crate) is_partition: bool,
+struct LinkKey {
+    group: GroupId,
+    is_partition: bool,
 }
 
 /// The result of a get.
@@ -46,7 +47,20 @@ pub struct GetResult {
     pub subscription: Subscription,
 }
 
-impl Cursors {
+/// Publishes to queues and consumes from them for this node's clients. Cheap to clone.
+#[derive(Clone)]
+pub struct QueueGateway(Arc<Inner>);
+
+struct Inner {
+    context: DeliveryContext,
+    links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
+}
+
+impl QueueGateway {
+    pub(crate) fn new(context: DeliveryContext) -> Self {
+        Self(Arc::new(Inner { context, links: Mutex::default() }))
+    }
+
     /// Sends a message to one queue, without the checks of `Queues::admit`. Messages are queued in the order of the
     /// calls, and done when a majority has them. Dropping the future takes nothing back.
     pub fn publish_to(
@@ -65,17 +79,22 @@ impl Cursors {
         id: Option<WantedId>,
     ) -> impl Future<Output = Result<Option<Position>, PublishError>> + use<> {
         let outcome = self.link(&queue).publish(message, id);
-        let cursors = self.clone();
+        let context = self.0.context.clone();
         async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
                 // A publish that failed because its queue was deleted reports the deletion.
-                Err(PublishError::Unavailable(_)) if cursors.is_deleted_within(&queue, METADATA_LAG_MAX).await => {
+                Err(PublishError::Unavailable(_)) if context.is_deleted_within(&queue, METADATA_LAG_MAX).await => {
                     Err(PublishError::NotFound)
                 }
                 published => published,
             }
         }
+    }
+
+    /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.
+    pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
+        self.0.context.work("orphaned publishes", publishes);
     }
 
     /// Starts a consumer that receives through `events`. Dropping the subscription requeues its unsettled messages.
@@ -153,12 +172,15 @@ impl Cursors {
 
             let mut pauses = BACKOFF;
             loop {
-                if self.is_over(queue) {
+                if self.0.context.is_over(queue) {
                     return Err(ConsumeError::NotFound);
                 }
-                if let Some(leader) = self.router.leader(queue.partition_group).node
-                    && let Ok((response, parts)) =
-                        self.send_request(leader, queue.partition_group, request.clone(), parts.to_vec()).await
+                if let Some(leader) = self.0.context.router.leader(queue.partition_group).node
+                    && let Ok((response, parts)) = self
+                        .0
+                        .context
+                        .send_request(leader, queue.partition_group, request.clone(), parts.to_vec())
+                        .await
                     && response != Response::NotHere
                 {
                     return Ok((response, parts));
@@ -169,29 +191,18 @@ impl Cursors {
         timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
     }
 
-    /// Whether the queue does not exist any more, as far as this node knows.
-    pub(crate) fn is_over(&self, queue: &Queue) -> bool {
-        is_deleted(&self.image.borrow(), queue)
-    }
-
     /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
     /// does.
     pub async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
-        timeout(within, self.deleted(queue)).await.unwrap_or(false)
-    }
-
-    /// Waits until the image shows the queue as deleted. False if the node stops first.
-    pub(crate) async fn deleted(&self, queue: &Queue) -> bool {
-        let mut image = self.image.clone();
-        image.wait_for(|image| is_deleted(image, queue)).await.is_ok()
+        self.0.context.is_deleted_within(queue, within).await
     }
 
     fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {
         let mut links = self.0.links.lock();
         let key = LinkKey { group: queue.partition_group, is_partition: queue.is_partition() };
         let link = links.entry(key).or_insert_with(|| {
-            let link = Link::new(self.clone(), queue.clone(), self.0.session);
-            self.work("queue link", link.clone().run());
+            let link = Link::new(self.0.context.clone(), queue.clone(), self.0.context.session());
+            self.0.context.work("queue link", link.clone().run());
             link
         });
         link.clone()
@@ -200,20 +211,34 @@ impl Cursors {
     pub(crate) fn linked(&self, group: GroupId) -> Option<Arc<Link>> {
         self.0.links.lock().get(&LinkKey { group, is_partition: false }).cloned()
     }
+
+    /// The groups of all logs to which this node has a link.
+    pub(crate) fn linked_groups(&self) -> Vec<GroupId> {
+        self.0.links.lock().keys().map(|key| key.group).collect()
+    }
+
+    /// Ends this node's links to the log of `group`, if their queue or topic is deleted.
+    pub(crate) fn end_links(&self, group: GroupId) {
+        for is_partition in [false, true] {
+            let key = LinkKey { group, is_partition };
+            let link = self.0.links.lock().get(&key).cloned();
+            if let Some(link) = link.filter(|link| self.0.context.is_over(link.queue())) {
+                self.0.links.lock().remove(&key);
+                link.end("the queue was deleted");
+            }
+        }
+    }
+
+    /// Drops all links when the node stops.
+    pub(crate) fn drop_links(&self) {
+        let links = std::mem::take(&mut *self.0.links.lock());
+        drop(links);
+    }
 }
 
 /// Refuses a stream, for whatever needs the cursor of a queue.
 pub fn require_cursor(queue: &Queue) -> Result<(), ConsumeError> {
     if queue.is_stream() { Err(ConsumeError::Stream) } else { Ok(()) }
-}
-
-fn is_deleted(image: &Image, queue: &Queue) -> bool {
-    if queue.is_partition() {
-        return image.topic_by_id(queue.topic).is_none();
-    }
-    // A stream may follow a queue in a topic that is older than both.
-    let known = image.queue_of_topic(queue.topic);
-    known.is_none_or(|known| known.partition_group != queue.partition_group || known.is_stream() != queue.is_stream())
 }
 
 pub(crate) fn late() -> ConsumeError {

@@ -49,11 +49,12 @@ use self::recent::Recent;
 use self::sizes::Sizes;
 use self::timers::{GATEWAY_CHECK, Timers};
 use self::unused::Usage;
+use super::gateway::QueueGateway;
 use super::now::Now;
 use crate::delivery::dead_letters::Round;
 use crate::delivery::queue::handle::{Command, ReplySender, Synced};
 use crate::delivery::served_log::{CURSOR, Handle};
-use crate::delivery::{Cursors, Topology};
+use crate::delivery::{Topology, proposals};
 use crate::router::Liveness;
 
 /// The most messages that one turn dead-letters or requeues.
@@ -63,9 +64,24 @@ const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
 /// The pause after a failed proposal.
 const AGAIN: Duration = Duration::from_millis(50);
 
-pub(crate) struct Leader {
-    cursors: Cursors,
+/// What the other components of a log do when its leadership changes.
+pub(crate) trait LeadershipHooks: Send + Sync {
+    /// Forgets the state that is valid for one term only.
+    fn reset_caches(&self);
+
+    /// Commits the stream's rules to the log, if the image has newer rules. A new leader does this before it opens.
+    fn give_rules(&self) -> BoxFuture<'_, proposals::Result<()>>;
+}
+
+/// The other components that the loop calls.
+struct Services {
+    gateway: QueueGateway,
     topology: Arc<dyn Topology>,
+    hooks: Arc<dyn LeadershipHooks>,
+}
+
+pub(crate) struct Leader {
+    services: Services,
     handle: Arc<Handle>,
     /// The Raft term that `deliveries` belongs to.
     term: u64,
@@ -101,10 +117,14 @@ struct Background {
 }
 
 impl Leader {
-    pub(crate) fn new(cursors: Cursors, topology: Arc<dyn Topology>, handle: Arc<Handle>) -> Self {
+    pub(crate) fn new(
+        gateway: QueueGateway,
+        topology: Arc<dyn Topology>,
+        handle: Arc<Handle>,
+        hooks: Arc<dyn LeadershipHooks>,
+    ) -> Self {
         Self {
-            cursors,
-            topology,
+            services: Services { gateway, topology, hooks },
             handle,
             term: 0,
             leads: false,
@@ -163,7 +183,7 @@ impl Leader {
     }
 
     fn now(&self) -> Now {
-        self.cursors.queue_now()
+        self.handle.context.queue_now()
     }
 
     fn deadline(&self, now: Now) -> i64 {
@@ -219,7 +239,7 @@ impl Leader {
 
     fn push(&mut self) {
         for push in self.deliveries.pushes() {
-            self.background.pushes.push(Box::pin(push::run(self.cursors.clone(), self.handle.clone(), push)));
+            self.background.pushes.push(Box::pin(push::run(self.handle.clone(), push)));
         }
     }
 
@@ -233,9 +253,7 @@ impl Leader {
             push::Outcome::Taken => self.deliveries.pushed(to, attachment, left),
             push::Outcome::Stale => self.deliveries.drop_stale(to, attachment),
             push::Outcome::Lost(push) if self.deliveries.attachment(to) == Some(attachment) => {
-                let cursors = self.cursors.clone();
-                let handle = self.handle.clone();
-                self.background.pushes.push(Box::pin(push::again(cursors, handle, *push)));
+                self.background.pushes.push(Box::pin(push::again(self.handle.clone(), *push)));
             }
             push::Outcome::Lost(_) => {}
         }
@@ -243,7 +261,7 @@ impl Leader {
 
     /// Gives up on the nodes that did not report their consumers in time.
     fn check_discovery(&mut self) {
-        let missed = self.discovery.overdue(&self.cursors.router);
+        let missed = self.discovery.overdue(&self.handle.context.router);
         if missed.is_empty() {
             return;
         }
@@ -260,13 +278,13 @@ impl Leader {
 
     /// Drops the gateways that are dead or silent.
     fn check_gateways(&mut self) {
-        let me = self.cursors.node_id();
+        let me = self.handle.context.node_id();
         if !self.deliveries.has_remote(me) || self.timers.gateways_checked.elapsed() < GATEWAY_CHECK {
             return;
         }
         self.timers.gateways_checked = Instant::now();
 
-        let router = &self.cursors.router;
+        let router = &self.handle.context.router;
         let boot = |node| if node == me { Some(0) } else { router.hears(node) };
         for node in self.deliveries.check_gateways(boot, |node| router.liveness(node) == Liveness::Ended) {
             tracing::warn!(
@@ -301,7 +319,7 @@ impl Leader {
         let end = self.handle.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         let keep = if self.pending.purges() { self.deliveries.dispatch().taken() } else { Ranges::default() };
         let pending = std::mem::take(&mut self.pending);
-        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.cursors.clock().now(), end, keep);
+        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.handle.context.clock().now(), end, keep);
         self.in_flight = Some(in_flight);
         self.pending = rest;
     }

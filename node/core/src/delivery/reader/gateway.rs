@@ -16,16 +16,22 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{Permit, Read};
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::stream::gateway::{StreamError, unexpected};
-use crate::delivery::{ByteLimit, Cursors, Delivery, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
+use crate::delivery::stream::gateway::{StreamError, StreamGateway, unexpected};
+use crate::delivery::{ByteLimit, Delivery, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
 use crate::rpc::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
 use watchers::{KnownReader, Watcher, Watchers};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The logs whose readers this node's clients use.
-#[derive(Default)]
-pub(crate) struct WatchedLogs(Mutex<BTreeMap<GroupId, Arc<WatchedLog>>>);
+/// Opens readers, pulls their messages and waits for more, on the client's node. Cheap to clone.
+#[derive(Clone)]
+pub struct ReaderGateway(Arc<Inner>);
+
+struct Inner {
+    streams: StreamGateway,
+    /// The logs whose readers this node's clients use.
+    watched: Mutex<BTreeMap<GroupId, Arc<WatchedLog>>>,
+}
 
 #[derive(Default)]
 struct WatchedLog {
@@ -47,23 +53,6 @@ pub struct ReaderPull {
     /// The sequence after which the reader has nothing left, if its page ends the log.
     drained_at: Option<u64>,
     _turn: OwnedMutexGuard<()>,
-}
-
-impl WatchedLogs {
-    pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
-        self.0.lock().get(&cursor.stream.group()).map_or(0, |log| log.watchers.lock().waiting(&cursor.name))
-    }
-
-    /// Returns false once the log has no reader left, and is forgotten.
-    fn sweep(&self, group: GroupId, log: &WatchedLog) -> bool {
-        log.watchers.lock().sweep();
-        let mut all = self.0.lock();
-        let is_empty = log.watchers.lock().is_empty();
-        if is_empty {
-            all.remove(&group);
-        }
-        !is_empty
-    }
 }
 
 impl WatchedLog {
@@ -97,9 +86,13 @@ impl Drop for ReaderPull {
     }
 }
 
-impl Cursors {
+impl ReaderGateway {
+    pub(crate) fn new(streams: StreamGateway) -> Self {
+        Self(Arc::new(Inner { streams, watched: Mutex::default() }))
+    }
+
     pub fn allows_readers(&self) -> bool {
-        self.image.borrow().require(Level::V5).is_ok()
+        self.0.streams.context().image.borrow().require(Level::V5).is_ok()
     }
 
     /// Creates a reader, unless a cursor or a reader of its name exists. It gets the records from the offset `from` on,
@@ -111,10 +104,10 @@ impl Cursors {
         lasts_below: i64,
         rules: Rules,
     ) -> Result<(), StreamError> {
-        self.image.borrow().require(Level::V5)?;
+        self.0.streams.context().image.borrow().require(Level::V5)?;
         let name = cursor.name.clone();
         let open = ReaderCall::Open { name, token: rand::random(), from, lasts_below, rules: Named(rules) };
-        self.change(&cursor.stream, Call::Reader(open)).await.map(drop)
+        self.0.streams.change(&cursor.stream, Call::Reader(open)).await.map(drop)
     }
 
     /// The reader's next messages. The page may be empty though more is left.
@@ -131,7 +124,7 @@ impl Cursors {
 
         pull.used.watcher.has_news.send_replace(false);
         let note = ReaderNote { token: pull.token, ..pull.used.watcher.note() };
-        match self.call(&cursor.stream, Call::Reader(ReaderCall::Pull { note, take, fit })).await? {
+        match self.0.streams.call(&cursor.stream, Call::Reader(ReaderCall::Pull { note, take, fit })).await? {
             (Outcome::Pulled(packed, leased), parts) => {
                 if packed.left == 0 {
                     pull.drained_at = Some(leased.deliveries.last().map_or(0, |last| last.sequence));
@@ -150,11 +143,15 @@ impl Cursors {
         let _the_watcher_has_the_sender = has_news.wait_for(|has_news| *has_news).await.is_ok();
     }
 
+    pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
+        self.0.watched.lock().get(&cursor.stream.group()).map_or(0, |log| log.watchers.lock().waiting(&cursor.name))
+    }
+
     fn use_reader(&self, stream: &StreamHandle, reader: &KnownReader) -> Use {
-        let mut all = self.0.watched.0.lock();
+        let mut all = self.0.watched.lock();
         let log = all.entry(stream.group()).or_insert_with(|| {
             let log = Arc::new(WatchedLog::default());
-            self.work("readers of a log", self.clone().watch_log(stream.clone(), log.clone()));
+            self.0.streams.context().work("readers of a log", self.clone().watch_log(stream.clone(), log.clone()));
             log
         });
         let watcher = log.watchers.lock().enter(reader);
@@ -175,7 +172,7 @@ impl Cursors {
         loop {
             let _or_time_to_sweep = timeout_at(sweep_at, log.has_untold.notified()).await;
             if Instant::now() >= sweep_at {
-                if !self.0.watched.sweep(stream.group(), log) {
+                if !self.sweep(stream.group(), log) {
                     return;
                 }
                 sweep_at = Instant::now() + SWEEP_INTERVAL;
@@ -183,9 +180,21 @@ impl Cursors {
 
             let notes = log.watchers.lock().take_notes();
             for some in notes.chunks(PAGE_MAX) {
-                let _or_with_the_next_pull = self.call(stream, Call::Reader(ReaderCall::Note(some.to_vec()))).await;
+                let _or_with_the_next_pull =
+                    self.0.streams.call(stream, Call::Reader(ReaderCall::Note(some.to_vec()))).await;
             }
         }
+    }
+
+    /// Returns false once the log has no reader left, and is forgotten.
+    fn sweep(&self, group: GroupId, log: &WatchedLog) -> bool {
+        log.watchers.lock().sweep();
+        let mut all = self.0.watched.lock();
+        let is_empty = log.watchers.lock().is_empty();
+        if is_empty {
+            all.remove(&group);
+        }
+        !is_empty
     }
 
     /// Never returns.
@@ -193,7 +202,7 @@ impl Cursors {
         let mut seen: Option<ReadersMark> = None;
         loop {
             let with_subjects = log.watchers.lock().has_filters();
-            match self.call(stream, Call::Reader(ReaderCall::Wait { seen, with_subjects })).await {
+            match self.0.streams.call(stream, Call::Reader(ReaderCall::Wait { seen, with_subjects })).await {
                 Ok((Outcome::News(news), _)) => {
                     let mut watchers = log.watchers.lock();
                     if seen.replace(news.seen).is_some_and(|before| before.epoch != news.seen.epoch) {

@@ -7,14 +7,15 @@ use model::GroupId;
 use model::partition::PartitionMachine;
 use parking_lot::Mutex;
 
+use super::DeliveryReports;
 use crate::access::Permit;
-use crate::delivery::{Cursors, StreamError, StreamHandle, digest};
+use crate::delivery::{StreamError, StreamHandle, digest};
 use crate::rpc::cursors::ActiveConsumer;
 use crate::rpc::requests::ActiveConsumers;
 
 /// The blocked reads of this node's clients, by number. A connection has at most one.
 #[derive(Default)]
-pub(crate) struct BlockedReads {
+pub(super) struct BlockedReads {
     last: AtomicU64,
     all: Mutex<BTreeMap<u64, Vec<ActiveConsumer>>>,
 }
@@ -59,23 +60,23 @@ fn holders(machine: &PartitionMachine) -> Vec<u128> {
     ids
 }
 
-impl Cursors {
+impl DeliveryReports {
     /// Notes that a client waits for messages of these logs, by itself or as the consumer of a group.
     pub fn note_blocked(&self, logs: &[GroupId], member: Option<GroupConsumer<'_>>) -> BlockedRead<'_> {
-        let reads = &self.0.blocked;
+        let reads = &*self.blocked;
         let number = reads.last.fetch_add(1, Ordering::Relaxed);
-        let id = member.map_or((u128::from(self.node_id().0) << 64) | u128::from(number), GroupConsumer::id);
+        let id = member.map_or((u128::from(self.context.node_id().0) << 64) | u128::from(number), GroupConsumer::id);
         reads.all.lock().insert(number, logs.iter().map(|&log| ActiveConsumer { log, id }).collect());
         BlockedRead { reads, number }
     }
 
     /// Of all logs, or only of that in group `of`.
     pub(crate) fn active_consumers_here(&self, of: Option<GroupId>) -> Vec<ActiveConsumer> {
-        let mut active: Vec<ActiveConsumer> = self.0.blocked.all.lock().values().flatten().copied().collect();
+        let mut active: Vec<ActiveConsumer> = self.blocked.all.lock().values().flatten().copied().collect();
         active.retain(|consumer| of.is_none_or(|of| of == consumer.log));
 
-        let mut locals = self.router.locals();
-        locals.retain(|local| of.is_none_or(|of| of == local.group()) && self.speaks_for(local));
+        let mut locals = self.context.router.locals();
+        locals.retain(|local| of.is_none_or(|of| of == local.group()) && self.context.speaks_for(local));
         for local in locals {
             let ids = local.raft().partition(holders).unwrap_or_default();
             active.extend(ids.into_iter().map(|id| ActiveConsumer { log: local.group(), id }));
@@ -86,7 +87,8 @@ impl Cursors {
     /// The log of each consumer that a queue's leader does not count: readers, blocked reads, consumers of groups that
     /// hold messages, cursors with leases, and Kafka's members. Of all logs, or only of that in group `of`.
     pub(crate) async fn other_consumers(&self, of: Option<GroupId>) -> Vec<GroupId> {
-        let (mut logs, active) = tokio::join!(self.readers(of), Box::pin(self.ask_all(ActiveConsumers { log: of })));
+        let (mut logs, active) =
+            tokio::join!(self.readers(of), Box::pin(self.context.ask_all(ActiveConsumers { log: of })));
         let active: BTreeSet<ActiveConsumer> = active.into_iter().flatten().collect();
         logs.extend(active.into_iter().map(|consumer| consumer.log));
         logs
@@ -97,7 +99,7 @@ impl Cursors {
         if !self.other_consumers(Some(stream.group())).await.is_empty() {
             return Ok(true);
         }
-        match self.cursors_of(&Permit::node(stream)).await {
+        match self.consumers.cursors_of(&Permit::node(stream)).await {
             Ok(cursors) => Ok(cursors.iter().any(|cursor| cursor.pending > 0 || cursor.rules.leases.is_some())),
             // Below its level, no named cursor exists.
             Err(StreamError::Level(_)) => Ok(false),

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use super::DeliveryReports;
 use crate::access::Caller;
 use crate::base::{AskError, Gathered};
-use crate::delivery::dispatch::stream_calls::extent_of;
-use crate::delivery::{Cursors, NamedCursor, StreamHandle};
+use crate::delivery::served_log::extent_of;
+use crate::delivery::{NamedCursor, StreamHandle};
 use crate::peer::refusal::RemoteError;
 use crate::router::LocalPartition;
 use crate::rpc::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
@@ -36,7 +37,7 @@ const CURSOR_BYTES: usize = 800;
 const ESCAPED_BYTES: usize = 6;
 
 /// The times of the cursors' oldest messages, by log and offset, in ms since 1970.
-pub(crate) type Times = BTreeMap<(GroupId, i64), i64>;
+pub(super) type Times = BTreeMap<(GroupId, i64), i64>;
 
 /// A named cursor, such as a Redis consumer group or a JetStream consumer.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -94,7 +95,7 @@ struct Reading {
     times: Times,
 }
 
-impl Cursors {
+impl DeliveryReports {
     /// The cursors that the caller may see, of one topic or of all; by topic, partition and name.
     pub async fn gather_cursors(&self, caller: &Caller, only: Option<&Topic>) -> Gathered<NamedCursorReport> {
         let LogReports { cursors, lacks, .. } = self.gather_reports(caller, only).await;
@@ -103,13 +104,13 @@ impl Cursors {
 
     /// Like [`Self::gather_cursors`], with the lags of the queues.
     pub(crate) async fn gather_reports(&self, caller: &Caller, only: Option<&Topic>) -> LogReports {
-        let image = self.image();
+        let image = self.context.image();
         // No cursor exists yet, and nodes of an older build would count as silent.
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }
         let of = Selection { topic: only.map(|topic| topic.id), ..Selection::default() };
-        let answers = self.ask_all(NamedCursors { of: of.clone() }).await;
+        let answers = self.context.ask_all(NamedCursors { of: of.clone() }).await;
         let answers: Vec<LedLog> = answers.into_iter().flatten().collect();
         let queue_lags = queue_lags(&answers);
         let usages = usages(&answers);
@@ -117,7 +118,7 @@ impl Cursors {
 
         let topics = image.visible_topics().filter(|it| !it.is_internal() && of.topic.is_none_or(|id| id == it.id));
         let logs: Vec<GroupId> = topics.flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
-        let may_see = |cursor: &NamedCursor| self.0.cluster.access().may(caller, Operation::Describe, cursor);
+        let may_see = |cursor: &NamedCursor| self.context.cluster().access().may(caller, Operation::Describe, cursor);
         let mut rows = Vec::new();
         let mut silent = 0;
         for &log in &logs {
@@ -137,15 +138,15 @@ impl Cursors {
         let log = cursor.stream.group();
         let topic = Some(cursor.stream.queue().topic);
         let of = Selection { topic, name: Some(cursor.name.clone()), ..Selection::default() };
-        let answer = self.ask_leader(log, NamedCursors { of }).await?;
+        let answer = self.context.ask_leader(log, NamedCursors { of }).await?;
         let led = answer.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
-        Ok(reports(&self.image(), log, led.cursors, |_| true).pop())
+        Ok(reports(&self.context.image(), log, led.cursors, |_| true).pop())
     }
 
     /// Of the logs that this node leads, so that each cursor appears once in the cluster.
     pub async fn reports_here(&self, depth: ReportDepth) -> LogReports {
         let logs = self.read_logs(&Selection::default(), depth).await;
-        let image = self.image();
+        let image = self.context.image();
         let queue_lags = queue_lags(&logs);
         let usages = usages(&logs);
         let cursors = logs.into_iter().flat_map(|led| reports(&image, led.log, led.cursors, |_| true)).collect();
@@ -154,8 +155,8 @@ impl Cursors {
 
     /// The records that readers and named cursors have got from this node since the last call, with their topics.
     pub(crate) fn take_records_read(&self) -> Vec<(TopicId, u64)> {
-        let leaders = self.0.leaders.lock();
-        let all = leaders.values().map(|it| (it.queue.topic, it.of_named.records_read.swap(0, Ordering::Relaxed)));
+        let served = self.registry.list(None);
+        let all = served.iter().map(|it| (it.log.queue.topic, it.log.records_read.swap(0, Ordering::Relaxed)));
         all.filter(|(_, records)| *records > 0).collect()
     }
 
@@ -165,17 +166,17 @@ impl Cursors {
 
     /// A leader without a majority knows only the last figures, so its log is left out.
     async fn read_logs(&self, of: &Selection, depth: ReportDepth) -> Vec<LedLog> {
-        let mut locals = self.router.locals();
+        let mut locals = self.context.router.locals();
         locals.retain(|local| of.topic.is_none_or(|id| id == local.placement().id));
         locals.retain(|local| of.shares_of.is_empty() || of.shares_of.contains(&local.group()));
 
         let has_ages = depth == ReportDepth::Ages;
         let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
         let mut reading = Reading { times_until, filtering_left: FILTERING, times: Times::new() };
-        let now_ms = self.clock().wall_ms();
+        let now_ms = self.context.clock().wall_ms();
         let mut room = ANSWER_BYTES_MAX;
         let mut logs = Vec::new();
-        for local in locals.iter().filter(|local| self.speaks_for(local)) {
+        for local in locals.iter().filter(|local| self.context.speaks_for(local)) {
             let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
             views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
             let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
@@ -186,7 +187,8 @@ impl Cursors {
                 let mut cursor = log_cursor(&view);
                 if has_ages || !cursor.is_ephemeral {
                     let figures = self.read_figures(local, &view, &mut reading).await;
-                    let paused_until_ms = view.rules.leases.as_ref().and_then(|it| it.pause_at(self.clock().wall_ms()));
+                    let paused_until_ms =
+                        view.rules.leases.as_ref().and_then(|it| it.pause_at(self.context.clock().wall_ms()));
                     cursor.figures = Some(CursorFigures { paused_until_ms, ..figures });
                     cursor.deliveries = self.deliveries(local, &view);
                 }
@@ -197,17 +199,21 @@ impl Cursors {
         }
 
         if has_ages && *of == Selection::default() {
-            *self.0.times.lock() = reading.times;
+            *self.times.lock() = reading.times;
         }
         logs
     }
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
         let leases = view.rules.consumer_leases().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
-        let has_lines = self.image().require(Level::V5).is_ok();
-        let handle = self.0.leaders.lock().get(&local.group()).cloned().filter(|_| has_lines);
+        let has_lines = self.context.image().require(Level::V5).is_ok();
+        let components = self.registry.get(local.group()).filter(|_| has_lines);
         // The subscribers of a push consumer stand in its line too.
-        let pulls = if leases.pushes_to.is_some() { Some(0) } else { handle.map(|it| it.waiting_in_line(&view.name)) };
+        let pulls = if leases.pushes_to.is_some() {
+            Some(0)
+        } else {
+            components.map(|it| it.wait_queues.waiting_in_line(&view.name))
+        };
         Some(CursorDeliveries { leases: view.leases, pulls })
     }
 
@@ -227,10 +233,10 @@ impl Cursors {
             oldest = live.oldest;
         } else if view.unread > 0 && view.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty()) {
             let unknown = CursorFigures { unfiltered: view.unread, ..figures };
-            let handle = self.0.leaders.lock().get(&local.group()).cloned();
-            let Some(handle) = handle else { return unknown };
+            let Some(components) = self.registry.get(local.group()) else { return unknown };
 
-            let passing = Box::pin(self.passing(&handle, &view.name, &mut reading.filtering_left)).await;
+            let passing =
+                Box::pin(components.consumers.filters().passing(&view.name, &mut reading.filtering_left)).await;
             let Ok(passing) = passing else { return unknown };
             figures.unread = passing.count + passing.unfiltered;
             figures.unfiltered = passing.unfiltered;
@@ -252,13 +258,13 @@ impl Cursors {
         committed: &NamedCursorView,
         budget: &mut Duration,
     ) -> Option<NamedCursorView> {
-        let handle = self.0.leaders.lock().get(&local.group()).cloned()?;
+        let components = self.registry.get(local.group())?;
         let which = ReaderRef { name: committed.name.clone(), generation: committed.generation };
         let has_filter = committed.rules.leases.as_ref().is_some_and(|leases| !leases.subjects.is_empty());
         let has_time = !budget.is_zero();
 
         let began = Instant::now();
-        let view = self.reader_view(&handle, &which, has_time).await.ok();
+        let view = components.readers.reader_view(&which, has_time).await.ok();
         *budget = budget.saturating_sub(began.elapsed());
         view.filter(|view| has_time || !has_filter || view.unread == 0)
     }
@@ -266,7 +272,7 @@ impl Cursors {
     /// How long the oldest ready or unacknowledged message has waited, a delayed one since it is due. `None` also for
     /// a log without a queue.
     async fn queue_lag(&self, local: &LocalPartition, reading: &mut Reading) -> Option<f64> {
-        let now_ms = self.clock().wall_ms();
+        let now_ms = self.context.clock().wall_ms();
         let counts = self.read_cursor(local.group(), |set| set.counts(now_ms))?;
         if counts.ready == 0 {
             return Some(0.0);
@@ -286,33 +292,26 @@ impl Cursors {
         Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
     }
 
-    /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
-    pub(crate) fn speaks_for(&self, local: &LocalPartition) -> bool {
-        local.raft().knows_end()
-            && self.router.leads_on(local)
-            && self.leader(local.group()).node == Some(self.node_id())
-    }
-
     async fn age_ms(&self, local: &LocalPartition, offset: i64, reading: &mut Reading) -> Option<i64> {
         let key = (local.group(), offset);
-        let known = reading.times.get(&key).copied().or_else(|| self.0.times.lock().get(&key).copied());
+        let known = reading.times.get(&key).copied().or_else(|| self.times.lock().get(&key).copied());
         let time_ms = match known {
             Some(time_ms) => time_ms,
             None if Instant::now() >= reading.times_until => return None,
-            None => match self.0.log.timestamp_at(local, offset).await.ok()? {
+            None => match self.context.log().timestamp_at(local, offset).await.ok()? {
                 Some(time_ms) => time_ms,
                 // Compaction has dropped all that was left.
                 None => return Some(0),
             },
         };
         reading.times.insert(key, time_ms);
-        Some(self.clock().wall_ms().saturating_sub(time_ms).max(0))
+        Some(self.context.clock().wall_ms().saturating_sub(time_ms).max(0))
     }
 
     /// The cursors of a log whose leader is silent, as far as this node has a replica.
     fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
-        let now_ms = self.clock().wall_ms();
-        let views = self.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
+        let now_ms = self.context.clock().wall_ms();
+        let views = self.context.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
         views.iter().map(log_cursor).collect()
     }
 }

@@ -6,15 +6,16 @@ use model::GroupId;
 use model::partition::PartitionMachine;
 use model::stream::{Cursor, Id};
 
-use crate::delivery::dispatch::stream_calls::extent_of;
+use super::DeliveryReports;
+use crate::delivery::PEEK_MAX;
 use crate::delivery::page::PAGE_BYTES;
-use crate::delivery::{Cursors, PEEK_MAX};
+use crate::delivery::served_log::extent_of;
 use crate::message::view;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::cursors::{CursorMessage, CursorMessageState};
 use crate::rpc::streams::CallError;
 
-impl Cursors {
+impl DeliveryReports {
     /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
     pub(crate) async fn messages_here(
         &self,
@@ -23,7 +24,12 @@ impl Cursors {
         from: i64,
         count: usize,
     ) -> Result<Option<Vec<CursorMessage>>, RemoteError> {
-        let local = self.router.local(log).filter(|local| self.speaks_for(local)).ok_or(RemoteError::NotLeader)?;
+        let local = self
+            .context
+            .router
+            .local(log)
+            .filter(|local| self.context.speaks_for(local))
+            .ok_or(RemoteError::NotLeader)?;
         let count = count.min(PEEK_MAX);
         let searched = Box::pin(self.search_unread(log, name, from, count)).await.map_err(RemoteError::failed)?;
         let of_cursor = local.raft().partition(|machine| {
@@ -34,7 +40,8 @@ impl Cursors {
         let Some(mut messages) = of_cursor.flatten().or_else(of_reader) else { return Ok(None) };
 
         let offsets: Vec<i64> = messages.iter().map(|message| message.offset).collect();
-        let fetched = self.entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
+        let fetched =
+            self.context.records().entries(&local, &offsets, PAGE_BYTES).await.map_err(RemoteError::failed)?;
         messages.retain(|message| fetched.stopped_at.is_none_or(|stop| message.offset < stop));
 
         let mut entries = fetched.entries.into_iter().peekable();
@@ -59,9 +66,9 @@ impl Cursors {
         from: i64,
         count: usize,
     ) -> Result<Option<Vec<i64>>, CallError> {
-        let Some(handle) = self.0.leaders.lock().get(&log).cloned() else { return Ok(None) };
-        match self.peek_reader(&handle, name, from, count).await? {
-            None => self.peek_passing(&handle, name, from, count).await,
+        let Some(components) = self.registry.get(log) else { return Ok(None) };
+        match components.readers.peek_reader(name, from, count).await? {
+            None => components.consumers.filters().peek_passing(name, from, count).await,
             found => Ok(found),
         }
     }

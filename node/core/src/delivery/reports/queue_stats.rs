@@ -7,7 +7,7 @@ use model::controller::topology::Queue;
 use model::cursor::ackset::Reason;
 use tokio::time::Instant;
 
-use crate::delivery::Cursors;
+use super::DeliveryReports;
 use crate::delivery::queue::now::Now;
 use crate::delivery::served_log::Handle;
 use crate::delivery::types::{Deaths, QueueCounts, QueueStats, QueueTraffic};
@@ -15,12 +15,12 @@ use crate::rpc::channels::ConsumerKey;
 use crate::rpc::questions::Channels;
 use crate::rpc::requests;
 
-impl Cursors {
+impl DeliveryReports {
     /// All queues of the cluster whose leader answers. A stream has its consumers of every kind, and an ordinary queue
     /// those that take its messages, by which programs scale their workers.
     pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
         let (mut all, others) = tokio::join!(self.stats_of_leaders(), self.other_consumers(None));
-        let streams = self.image().settings.sections.streams.clone();
+        let streams = self.context.image().settings.sections.streams.clone();
         for log in others.into_iter().filter(|log| streams.contains_key(&log.0)) {
             all.entry(log).and_modify(|stats| stats.counts.consumers += 1);
         }
@@ -29,7 +29,7 @@ impl Cursors {
 
     /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages.
     pub(crate) async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
-        self.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
+        self.context.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }
 
     /// One queue of [`Self::all_queue_stats`].
@@ -38,13 +38,13 @@ impl Cursors {
             return self.stats_with_all_consumers(queue).await;
         }
         let group = queue.partition_group;
-        Some(self.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
+        Some(self.context.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
     }
 
     /// With every consumer that the queue's deletion would hit.
     pub async fn stats_with_all_consumers(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
-        let asked = self.ask_leader(group, requests::Queues { only: Some(group) });
+        let asked = self.context.ask_leader(group, requests::Queues { only: Some(group) });
         let (led, others) = tokio::join!(asked, Box::pin(self.other_consumers(Some(group))));
         let (_, mut stats) = led.ok()?.pop()?;
         stats.counts.consumers += others.len() as u64;
@@ -52,8 +52,8 @@ impl Cursors {
     }
 
     /// The stream of each reader, of all streams or only of that in group `of`. Only gateways know their readers.
-    pub(crate) async fn readers(&self, of: Option<GroupId>) -> Vec<GroupId> {
-        let streams = self.image().settings.sections.streams.clone();
+    pub(super) async fn readers(&self, of: Option<GroupId>) -> Vec<GroupId> {
+        let streams = self.context.image().settings.sections.streams.clone();
         let is_wanted = |group: &GroupId| streams.contains_key(&group.0) && of.is_none_or(|of| of == *group);
         if of.map_or(streams.is_empty(), |of| !is_wanted(&of)) {
             return Vec::new();
@@ -71,20 +71,16 @@ impl Cursors {
     /// The queues that are led here: all, or that of one group. A leader without a majority knows only the last
     /// figures, so its queue is left out.
     pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStats)> {
-        let leaders = self.0.leaders.lock();
-        let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
-        let mut handles: Vec<_> = wanted.map(|(_, handle)| handle.clone()).collect();
-        drop(leaders);
-
-        handles.retain(|handle| !handle.queue.is_partition() && self.router.leads_on(&handle.local));
-        let now = self.queue_now();
-        handles.into_iter().filter_map(|handle| Some((handle.queue.clone(), handle.stats(now)?))).collect()
+        let mut served = self.registry.list(of);
+        served.retain(|it| !it.log.queue.is_partition() && self.context.router.leads_on(&it.log.local));
+        let now = self.context.queue_now();
+        served.into_iter().filter_map(|it| Some((it.log.queue.clone(), it.log.stats(now)?))).collect()
     }
 
     /// The channels of all nodes that answer: all, or those that consume from `queue`.
     pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
         let mut all = Channels::default();
-        for of_node in self.ask_all(requests::Channels { queue }).await {
+        for of_node in self.context.ask_all(requests::Channels { queue }).await {
             all.by_connection.extend(of_node.by_connection);
             all.single_active.extend(of_node.single_active);
         }
@@ -92,19 +88,15 @@ impl Cursors {
     }
 
     pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Channels {
-        Channels { by_connection: self.0.cluster.channels_here(queue), single_active: self.single_active_here(queue) }
+        Channels {
+            by_connection: self.context.cluster().channels_here(queue),
+            single_active: self.single_active_here(queue),
+        }
     }
 
     /// The single active consumers of the queues that are led here: all queues, or only the one in group `of`.
     fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
-        let leaders = self.0.leaders.lock();
-        let wanted = of.map_or_else(|| leaders.range(..), |of| leaders.range(of..=of));
-        wanted.filter_map(|(group, handle)| Some((*group, handle.single_active()?))).collect()
-    }
-
-    pub(crate) fn queue_now(&self) -> Now {
-        let steady = i64::try_from(self.clock().monotonic().as_millis()).unwrap_or(i64::MAX);
-        Now { wall: self.clock().wall_ms(), steady }
+        self.registry.list(of).iter().filter_map(|it| Some((it.log.local.group(), single_active(&it.log)?))).collect()
     }
 }
 
@@ -122,28 +114,28 @@ impl Handle {
         const { assert!(matches!(Reason::ALL, [Reason::Rejected, Reason::Expired, Reason::Failed, Reason::Overflow])) }
         let dead = Deaths { rejected, expired, delivery_limit, maxlen };
         let (publish_rate, deliver_rate) = self.of_queue.meter().rates;
-        let traffic = QueueTraffic { publish_rate, deliver_rate, ..self.traffic()? };
+        let traffic = QueueTraffic { publish_rate, deliver_rate, ..traffic(self)? };
         self.is_open().then_some(QueueStats { counts, dead, traffic })
-    }
-
-    pub(crate) fn single_active(&self) -> Option<ConsumerKey> {
-        self.of_queue.shown().single_active.filter(|_| self.is_open())
     }
 
     /// Samples the rates if a sample is due.
     pub(crate) fn measure(&self) {
-        if let Some(traffic) = self.traffic().filter(|_| self.is_open()) {
+        if let Some(traffic) = traffic(self).filter(|_| self.is_open()) {
             self.of_queue.meter().sample(Instant::now(), traffic);
         }
     }
+}
 
-    /// The high watermark counts all publishes, under any leader.
-    fn traffic(&self) -> Option<QueueTraffic> {
-        let end = self.local.raft().partition(|machine| machine.high_watermark())?;
-        let shown = *self.of_queue.shown();
-        let published = u64::try_from(end).unwrap_or(0);
-        let delivered = shown.delivered;
-        let redelivered = shown.redelivered;
-        Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })
-    }
+fn single_active(log: &Handle) -> Option<ConsumerKey> {
+    log.of_queue.shown().single_active.filter(|_| log.is_open())
+}
+
+/// The high watermark counts all publishes, under any leader.
+fn traffic(log: &Handle) -> Option<QueueTraffic> {
+    let end = log.local.raft().partition(|machine| machine.high_watermark())?;
+    let shown = *log.of_queue.shown();
+    let published = u64::try_from(end).unwrap_or(0);
+    let delivered = shown.delivered;
+    let redelivered = shown.redelivered;
+    Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use model::GroupId;
 use model::controller::topology::Queue;
 
+use super::DeliveryReports;
 use crate::access::{Permit, Read};
 use crate::base::AskError;
-use crate::delivery::{Cursors, PEEK_MAX};
+use crate::delivery::PEEK_MAX;
 use crate::message::unpacker::Unpacker;
 use crate::message::view;
 use crate::peer::refusal::RemoteError;
@@ -38,7 +39,7 @@ impl QueueCursorView {
     }
 }
 
-impl Cursors {
+impl DeliveryReports {
     /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on, but without their records.
     pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<QueueCursorView, AskError> {
         let mut cursor = self.cursor_with_records(&Permit::node(queue.clone()), from, count).await?;
@@ -53,7 +54,7 @@ impl Cursors {
         count: usize,
     ) -> Result<QueueCursorView, AskError> {
         let queue = queue.partition_group;
-        self.ask_leader(queue, Cursor { queue, from, count }).await
+        self.context.ask_leader(queue, Cursor { queue, from, count }).await
     }
 
     /// The consumers of a queue on the nodes that answer.
@@ -78,12 +79,12 @@ impl Cursors {
         from: i64,
         count: usize,
     ) -> Result<QueueCursorView, RemoteError> {
-        let local = self.0.log.current_leader(queue)?;
-        let handle = self.0.leaders.lock().get(&queue).cloned().ok_or(RemoteError::NotLeader)?;
-        let mut cursor = handle.of_queue.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;
+        let local = self.context.log().current_leader(queue)?;
+        let components = self.registry.get(queue).ok_or(RemoteError::NotLeader)?;
+        let mut cursor = components.log.of_queue.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;
 
         let offsets: Vec<i64> = cursor.messages.iter().map(|message| message.peeked.offset).collect();
-        let found = self.records(&local, &offsets, READ_BYTES).await.map_err(RemoteError::failed)?;
+        let found = self.context.records().records(&local, &offsets, READ_BYTES).await.map_err(RemoteError::failed)?;
 
         let mut unpacker = Unpacker::default();
         for message in &mut cursor.messages {

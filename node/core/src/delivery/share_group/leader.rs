@@ -1,29 +1,31 @@
 //! Serves the consumers of share groups, who hold their messages only for as long as this leader leads.
 //! Invariant: the loop of turns recalls what earlier consumers hold before it proposes anything else.
-pub(crate) mod plan;
+pub(crate) mod fetch;
+mod plan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
 use model::cursor::ackset::AckSetRefusal;
-use model::named::Named;
+use model::limits::NAMED_CURSORS_MAX;
 use model::partition::PartitionMachine;
 use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, Id, StreamRefusal, Unsent};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use crate::delivery::consumer::leader::pull::retired;
-use crate::delivery::dispatch::stream_calls::Result;
+use crate::delivery::consumer::leader::ConsumerLeader;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::proposals::Taken;
-use crate::delivery::{AcquireRequest, Acquired, ByteLimit, Cursors, Handle, TakeRequest};
-use crate::rpc::streams::{CallError, Ticket};
+use crate::delivery::proposals::Result;
+use crate::delivery::served_log::Handle;
+use crate::delivery::wait_queue::leader::WaitQueues;
+use crate::rpc::streams::CallError;
 
 /// The ranges of one acknowledgement: more than a consumer holds.
 const ACKNOWLEDGED_MAX: usize = 4 * PAGE_MAX;
-/// The takes of one acquisition that only skip offsets or read keys. The consumer's next turn goes on from there.
-const TAKES_MAX: usize = 16;
+/// How long a share group counts as blocked after its last fetch.
+const NAME_TAKEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The commands that free what the consumers of share groups hold.
 pub(crate) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
@@ -36,13 +38,45 @@ pub(crate) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
     held.map(|(which, _)| Command::Change(which, Change::Recall)).collect()
 }
 
-impl Handle {
+/// Serves the share groups of one log.
+pub(crate) struct ShareGroupLeader {
+    log: Arc<Handle>,
+    wait_queues: Arc<WaitQueues>,
+    consumers: Arc<ConsumerLeader>,
+    /// When share groups have last found their names taken by other cursors.
+    taken_names: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl ShareGroupLeader {
+    pub(crate) fn new(log: Arc<Handle>, wait_queues: Arc<WaitQueues>, consumers: Arc<ConsumerLeader>) -> Self {
+        Self { log, wait_queues, consumers, taken_names: Mutex::default() }
+    }
+
+    pub(crate) fn reset_cache(&self) {
+        self.taken_names.lock().clear();
+    }
+
+    pub(super) fn note_name_taken(&self, name: &str) {
+        let mut taken_names = self.taken_names.lock();
+        if taken_names.len() > NAMED_CURSORS_MAX {
+            taken_names.clear();
+        }
+        taken_names.insert(name.to_owned(), Instant::now());
+    }
+
+    /// The names that share groups have recently found taken by other cursors.
+    pub(crate) fn taken_names(&self) -> Vec<String> {
+        let mut taken_names = self.taken_names.lock().clone();
+        taken_names.retain(|_, noted| noted.elapsed() < NAME_TAKEN_TIMEOUT);
+        taken_names.into_keys().collect()
+    }
+
     /// Asks no quorum: a deposed leader commits nothing, and a consumer that gets nothing asks again.
-    pub(crate) fn find_share(&self, name: &str) -> Result<CursorRef> {
-        if !self.is_open() || self.has_expired() {
+    pub(super) fn find_share(&self, name: &str) -> Result<CursorRef> {
+        if !self.log.is_open() || self.log.has_expired() {
             return Err(CallError::Retry);
         }
-        let found = self.machine(|machine| match machine.stream().cursor(name) {
+        let found = self.log.machine(|machine| match machine.stream().cursor(name) {
             Some((which, cursor)) if cursor.share().is_some() => Ok(which),
             None if machine.stream().reader(name).is_none() => Err(StreamRefusal::NoCursor),
             _ => Err(StreamRefusal::Exists),
@@ -52,10 +86,10 @@ impl Handle {
 
     /// Has the loop take a turn, so that the recall comes even if no consumer does.
     pub(crate) async fn await_recall(&self) -> Result<()> {
-        if self.machine(recalls)?.is_empty() { Ok(()) } else { self.of_named.turns.pass().await }
+        if self.log.machine(recalls)?.is_empty() { Ok(()) } else { self.log.proposals.pass().await }
     }
 
-    pub(crate) async fn acknowledge_held(
+    pub(super) async fn acknowledge_held(
         &self,
         which: CursorRef,
         consumer: &str,
@@ -67,73 +101,34 @@ impl Handle {
         if ranges.len() > ACKNOWLEDGED_MAX {
             return Err(StreamRefusal::Invalid(AckSetRefusal::TooMany).into());
         }
-        if !self.of_named.turns.has_room_for(ranges.len()) {
+        if !self.log.proposals.has_room_for(ranges.len()) {
             return Err(CallError::Retry);
         }
 
         let acknowledge = Acknowledge { consumer: consumer.to_owned(), ranges };
-        self.of_named.turns.run(Command::Change(which, Change::Acknowledge(acknowledge))).await?;
-        self.note_letters(which);
+        self.log.proposals.run(Command::Change(which, Change::Acknowledge(acknowledge))).await?;
+        self.log.note_letters(which);
         Ok(())
     }
 
-    /// Queues the command at once, so that no later dismissal counts these deliveries.
-    pub(crate) fn give_back(&self, which: CursorRef, unsent: Unsent) {
-        let _or_recalled = self.of_named.turns.queue(Command::Change(which, Change::GiveBack(Named(unsent))));
-    }
-
-    pub(crate) fn give_back_held(&self, which: CursorRef, consumer: &str, now_ms: i64) {
-        let tokens = self.named(which, |cursor, _| {
+    pub(super) fn give_back_held(&self, which: CursorRef, consumer: &str) {
+        let now_ms = self.log.wall_ms();
+        let tokens = self.log.named(which, |cursor, _| {
             let owners = cursor.owners(Some(consumer), Id::ZERO).map(|(_, owner)| owner);
             let held = owners.filter(|owner| cursor.lease(owner.offset).is_some_and(|lease| now_ms < lease.due_ms));
             held.map(|owner| owner.token).collect::<BTreeSet<u64>>()
         });
         for token in tokens.unwrap_or_default() {
-            self.give_back(which, Unsent { token, from: 0 });
+            self.log.give_back(which, Unsent { token, from: 0 });
         }
     }
 
     /// Writes nothing for a consumer that owns nothing.
-    pub(crate) fn dismiss(self: Arc<Self>, which: CursorRef, consumer: &str) -> BoxFuture<'static, Result<()>> {
-        if self.named(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
+    pub(super) fn dismiss(self: Arc<Self>, which: CursorRef, consumer: &str) -> BoxFuture<'static, Result<()>> {
+        if self.log.named(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
             return Box::pin(ready(Ok(())));
         }
-        let dismissed = self.of_named.turns.queue(Command::Change(which, Change::Dismiss(consumer.to_owned())));
-        Box::pin(async move { dismissed.await.map(|_| self.note_letters(which)) })
-    }
-}
-
-impl Cursors {
-    /// Cuts the batches here, so that no turn waits for that.
-    pub(crate) async fn acquire_here(
-        &self,
-        handle: &Handle,
-        which: CursorRef,
-        consumer: &str,
-        wanted: AcquireRequest<'_>,
-        token: u64,
-        ticket: Option<Ticket>,
-    ) -> Result<Acquired> {
-        // Spent messages count as due, and would give the line turn after turn until the next round of maintenance.
-        let now_ms = self.clock().wall_ms();
-        let spent = handle.named(which, |cursor, machine| retired(cursor, machine, now_ms, PAGE_MAX))?;
-        handle.settle(which, spent).await?;
-
-        let fit = Some(ByteLimit { bytes: wanted.bytes, overhead: 0, is_strict: !wanted.at_least_one });
-        for _ in 0..TAKES_MAX {
-            let take = TakeRequest { consumer: consumer.to_owned(), count: wanted.count.clamp(1, PAGE_MAX) };
-            let Taken { page, acquired } =
-                handle.of_named.turns.take(which, take, fit, token, ticket, wanted.is_exact).await?;
-            if !acquired.ranges.is_empty() {
-                let batches: Vec<Bytes> = acquired.batches.iter().map(|batch| batch.bytes.clone()).collect();
-                handle.local.traffic().note_fetched(&batches, acquired.count());
-                handle.of_named.records_read.fetch_add(acquired.count() as u64, Ordering::Relaxed);
-                return Ok(acquired.cut());
-            }
-            if page.left == 0 {
-                break;
-            }
-        }
-        Ok(Acquired::default())
+        let dismissed = self.log.proposals.queue(Command::Change(which, Change::Dismiss(consumer.to_owned())));
+        Box::pin(async move { dismissed.await.map(|_| self.log.note_letters(which)) })
     }
 }

@@ -1,12 +1,11 @@
-//! The gateway's side of streams: appending, reading, waiting and trimming, through any node. `cursor` has the
-//! named cursors, `leases` what those with leases add, `lines` their waits, and `handover` the deliveries that reach
-//! no client.
+//! The gateway's side of streams: appending, reading, waiting and trimming, through any node.
 //! Invariant: a call is repeated, with later leaders too, until one answers or `LEADER_TIMEOUT` is over.
 mod deletion;
 mod expiry;
 pub(crate) mod keyed;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,16 +15,17 @@ use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use model::subject;
-use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
 use crate::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
+use crate::delivery::address::digest;
+use crate::delivery::context::DeliveryContext;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX};
+use crate::delivery::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX, QueueGateway};
 use crate::delivery::{
-    Cursors, Message, NamedCursor, Page, PublishError, PublishOptions, PullError, RangeBound, ReadRange, ReadWatermark,
+    Message, NamedCursor, Page, PublishError, PublishOptions, PullError, RangeBound, ReadRange, ReadWatermark,
     StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
 };
 use crate::log::InvalidBatch;
@@ -77,7 +77,25 @@ pub struct NewEntry<'a> {
     pub once: Option<&'a [&'a [u8]]>,
 }
 
-impl Cursors {
+/// Sends the stream requests of this node's clients to each stream's leader. Cheap to clone.
+#[derive(Clone)]
+pub struct StreamGateway(Arc<Inner>);
+
+struct Inner {
+    context: DeliveryContext,
+    /// Appends use the same links to the leaders as publishes to queues.
+    queues: QueueGateway,
+}
+
+impl StreamGateway {
+    pub(crate) fn new(context: DeliveryContext, queues: QueueGateway) -> Self {
+        Self(Arc::new(Inner { context, queues }))
+    }
+
+    pub(crate) fn context(&self) -> &DeliveryContext {
+        &self.0.context
+    }
+
     /// Appends a record, and returns its position once a majority has it. Records are queued in the order of the calls.
     /// Dropping the future takes nothing back.
     pub fn append(
@@ -85,36 +103,37 @@ impl Cursors {
         stream: &Permit<Write, StreamHandle>,
         entry: &NewEntry<'_>,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
-        self.image.borrow().require(Level::V4)?;
+        self.context().image.borrow().require(Level::V4)?;
         if !matches!(entry.id, WantedId::Next | WantedId::NextIf(_)) {
             self.check_kind(stream, LogOperation::RedisSetId)?;
         }
         if matches!(entry.id, WantedId::NextIf(Condition { ttl: Some(_), .. })) {
-            self.image.borrow().require(Level::V5)?;
+            self.context().image.borrow().require(Level::V5)?;
         }
         self.check_disks(stream)?;
         let queue = stream.queue().clone();
 
         // A stream of subjects rounds start times up. So it rounds its records' times up too, or a reader would miss a
         // record that follows its start time within the same ms.
-        let time_ms = self.clock().stamp_ms() + i64::from(matches!(entry.id, WantedId::NextIf(_)));
+        let time_ms = self.context().clock().stamp_ms() + i64::from(matches!(entry.id, WantedId::NextIf(_)));
         let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(time_ms, entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
         if entry.headers.iter().any(|(name, _)| *name == PROPERTIES)
-            && let Some(user) = self.0.cluster.access().only_user_id(entry.writer)
+            && let Some(user) = self.context().cluster().access().only_user_id(entry.writer)
         {
             let judged = Batch::take(&mut batch).and_then(|built| without_foreign_user_ids(&built, user));
             batch = judged.map_err(InvalidBatch::Format)?.bytes().clone();
         }
         if queue.is_partition() {
-            batch = self.0.log.check_batch(queue.partition_group, batch)?;
+            batch = self.context().log().check_batch(queue.partition_group, batch)?;
         }
 
         let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
-        let id = if self.image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
-        let appended = self.publish(queue, Message { batch, options, unconfirmed: false }, Some(id));
-        let cursors = self.clone();
+        let id =
+            if self.context().image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
+        let appended = self.0.queues.publish(queue, Message { batch, options, unconfirmed: false }, Some(id));
+        let gateway = self.clone();
         let stream = StreamHandle::clone(stream);
         Ok(Box::pin(async move {
             match appended.await {
@@ -122,7 +141,7 @@ impl Cursors {
                 Ok(None) => Err(StreamError::Unavailable("the record is stored, but its id is not known".to_owned())),
                 Err(PublishError::NotFound) => Err(StreamError::Deleted),
                 Err(PublishError::Id(refusal)) => {
-                    Err(Box::pin(cursors.error_for(&stream, StreamRefusal::Id(refusal))).await)
+                    Err(Box::pin(gateway.error_for(&stream, StreamRefusal::Id(refusal))).await)
                 }
                 Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
                 Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
@@ -132,14 +151,14 @@ impl Cursors {
 
     /// Refuses what the kind of the log forbids, by this node's image.
     pub fn check_kind(&self, stream: &StreamHandle, operation: LogOperation) -> Result<(), StreamError> {
-        Ok(self.image.borrow().check_kind(stream.queue(), operation)?)
+        Ok(self.context().image.borrow().check_kind(stream.queue(), operation)?)
     }
 
     /// A leader's refusal for lack of space looks like an unknown outcome, so the gateway refuses first.
-    pub(crate) fn check_disks(&self, stream: &StreamHandle) -> Result<(), StreamError> {
-        let alarms = self.disk_alarms();
-        let are_most = alarms.len() * 2 > self.image.borrow().nodes.len();
-        let stops = |node: &&NodeId| are_most || self.router.leader(stream.group()).node == Some(**node);
+    fn check_disks(&self, stream: &StreamHandle) -> Result<(), StreamError> {
+        let alarms = self.context().disk_alarms();
+        let are_most = alarms.len() * 2 > self.context().image.borrow().nodes.len();
+        let stops = |node: &&NodeId| are_most || self.context().router.leader(stream.group()).node == Some(**node);
         match alarms.iter().find(stops) {
             Some(node) => Err(StreamError::Limit(format!(
                 "the disk of node {} is nearly full: trim streams, or add space",
@@ -197,7 +216,7 @@ impl Cursors {
         patterns: &[String],
         span: Range<i64>,
     ) -> Result<SubjectCounts, StreamError> {
-        if self.image().require(Level::V5).is_ok() {
+        if self.context().image().require(Level::V5).is_ok() {
             return match self.call(stream, Call::Subjects { patterns: patterns.to_vec(), span }).await?.0 {
                 Outcome::Subjects(counts) => Ok(counts.0),
                 other => Err(unexpected(&other)),
@@ -309,12 +328,12 @@ impl Cursors {
 
     /// Takes one step of filling a stream from a backup. `step` is an encoded [`LoadStep`](crate::delivery::LoadStep).
     pub async fn load(&self, stream: &Permit<Write, StreamHandle>, step: Bytes) -> Result<(), StreamError> {
-        self.image.borrow().require(Level::V5)?;
+        self.context().image.borrow().require(Level::V5)?;
         self.check_disks(stream)?;
         self.request(stream, Request::Load, vec![step]).await.map(drop)
     }
 
-    pub(crate) async fn page(&self, stream: &StreamHandle, call: Call) -> Result<Page, StreamError> {
+    async fn page(&self, stream: &StreamHandle, call: Call) -> Result<Page, StreamError> {
         match self.call(stream, call).await? {
             (Outcome::Page(packed), parts) => Ok(Page::unpack(packed, &parts)),
             (other, _) => Err(unexpected(&other)),
@@ -337,7 +356,7 @@ impl Cursors {
         self.request(stream, Request::Stream(call), Vec::new())
     }
 
-    pub(crate) async fn request(
+    async fn request(
         &self,
         stream: &StreamHandle,
         request: Request,
@@ -347,14 +366,14 @@ impl Cursors {
     }
 
     /// Counts in `attempts` how often the request is sent.
-    pub(crate) async fn request_counting(
+    async fn request_counting(
         &self,
         stream: &StreamHandle,
         request: Request,
         parts: Vec<Bytes>,
         attempts: &mut u32,
     ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
-        self.image.borrow().require(Level::V4)?;
+        self.context().image.borrow().require(Level::V4)?;
         if matches!(&request, Request::Stream(call) if call.has_long_name()) {
             return Err(StreamRefusal::LongName.into());
         }
@@ -362,9 +381,9 @@ impl Cursors {
         let until = Instant::now() + LEADER_TIMEOUT;
         let mut pauses = BACKOFF;
         while Instant::now() < until {
-            if let Some(leader) = self.router.leader(stream.group()).node {
+            if let Some(leader) = self.context().router.leader(stream.group()).node {
                 *attempts += 1;
-                let answer = self.send_request(leader, stream.group(), request.clone(), parts.clone());
+                let answer = self.context().send_request(leader, stream.group(), request.clone(), parts.clone());
                 match timeout(ATTEMPT, answer).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
@@ -382,30 +401,19 @@ impl Cursors {
                     _ => {}
                 }
             }
-            if self.is_over(stream.queue()) {
+            if self.context().is_over(stream.queue()) {
                 return Err(StreamError::Deleted);
             }
             sleep(pauses.take()).await;
         }
 
-        match self.is_deleted_within(stream.queue(), METADATA_LAG_MAX).await {
+        match self.context().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await {
             true => Err(StreamError::Deleted),
             false => {
                 Err(StreamError::Unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))
             }
         }
     }
-}
-
-/// Half a SHA-256. Each word comes with its length, so that no two lists of words have the same bytes.
-pub fn digest(words: &[&[u8]]) -> u128 {
-    let mut hash = Sha256::new();
-    for word in words {
-        hash.update((word.len() as u64).to_be_bytes());
-        hash.update(word);
-    }
-    let whole: [u8; 32] = hash.finalize().into();
-    whole.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
 }
 
 pub(crate) fn unexpected(outcome: &Outcome) -> StreamError {

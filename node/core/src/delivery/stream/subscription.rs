@@ -10,12 +10,13 @@ use tokio::time::timeout;
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
 
+use super::gateway::StreamGateway;
 use crate::access::{Permit, Read};
 use crate::delivery::queue::gateway::{ANSWER, late};
 use crate::delivery::types::Credit;
 use crate::delivery::{
-    ConsumeError, Cursors, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry,
-    StreamError, StreamHandle, Subscription,
+    ConsumeError, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamError,
+    StreamHandle, Subscription,
 };
 
 /// The records that a reader asks for at once, unless its credit is greater.
@@ -58,7 +59,7 @@ impl HeaderFilter {
 }
 
 struct Reader {
-    cursors: Cursors,
+    gateway: StreamGateway,
     stream: Permit<Read, StreamHandle>,
     filter: Option<HeaderFilter>,
     /// The offset at which the next read begins.
@@ -68,7 +69,7 @@ struct Reader {
     events: Events,
 }
 
-impl Cursors {
+impl StreamGateway {
     /// Starts a reader that receives through `events`. Its start is fixed when this returns, so it gets whatever is
     /// appended afterwards. It is cancelled when the stream is deleted.
     pub async fn follow(
@@ -93,8 +94,8 @@ impl Cursors {
         };
 
         let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
-        let reader = Reader { cursors: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
-        self.work("stream reader", reader.run());
+        let reader = Reader { gateway: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
+        self.context().work("stream reader", reader.run());
         Ok(Subscription::of_reader(Arc::clone(queue), grant))
     }
 
@@ -111,14 +112,14 @@ impl Cursors {
 
 impl Reader {
     async fn run(mut self) {
-        let cursors = self.cursors.clone();
+        let context = self.gateway.context().clone();
         let queue = self.stream.queue().clone();
         let mut credit = self.credit.clone();
         let ended = tokio::select! {
             biased;
             () = async { drop(credit.wait_for(|credit| credit.is_retired).await) } => Ok(()),
             // A topic that is older than its stream stays readable.
-            true = cursors.deleted(&queue) => Err(StreamError::Deleted),
+            true = context.deleted(&queue) => Err(StreamError::Deleted),
             ended = self.deliver() => ended,
         };
 
@@ -132,7 +133,7 @@ impl Reader {
         loop {
             let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
             let span = ReadRange::tail(RangeBound::Offset(self.next), count);
-            let Page { entries, rest, seen, .. } = match self.cursors.read(&self.stream, span).await {
+            let Page { entries, rest, seen, .. } = match self.gateway.read(&self.stream, span).await {
                 Err(StreamError::Unavailable(_)) => continue,
                 page => page?,
             };
@@ -145,7 +146,7 @@ impl Reader {
             }
 
             if rest.is_empty() {
-                self.cursors.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
+                self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             } else {
                 // A filter may pass nothing of many cached pages.
                 tokio::task::yield_now().await;

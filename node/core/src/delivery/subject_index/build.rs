@@ -12,8 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::query::{Hits, Query, Subjects, WANTED_MAX};
-use super::{Result, rows};
-use crate::delivery::{Cursors, Handle};
+use super::{Result, SubjectIndex, rows};
 use crate::rpc::streams::CallError;
 
 /// The least time between two rounds, and the delay after a failed one.
@@ -37,17 +36,17 @@ struct Progress {
     is_open: bool,
 }
 
-impl Cursors {
+impl SubjectIndex {
     /// Never returns. `turns` is shared by the node's replicas, and bounds the stretches in its memory.
-    pub(crate) async fn keep_index(self, handle: Arc<Handle>, turns: Arc<Semaphore>) {
-        if !handle.queue.kind().has_subjects() {
+    pub(crate) async fn keep_index(&self, turns: Arc<Semaphore>) {
+        if !self.log.queue.kind().has_subjects() {
             return std::future::pending().await;
         }
 
-        let mut news = handle.local.news();
+        let mut news = self.log.local.news();
         let mut progress = Progress::default();
         loop {
-            if Box::pin(self.index_round(&handle, &turns, &mut progress)).await.is_ok() {
+            if Box::pin(self.index_round(&turns, &mut progress)).await.is_ok() {
                 sleep(ROUND_INTERVAL).await;
                 let _open_while_the_handle_lives = news.changed().await;
             } else {
@@ -56,44 +55,45 @@ impl Cursors {
         }
     }
 
-    async fn index_round(&self, handle: &Handle, turns: &Semaphore, progress: &mut Progress) -> Result<()> {
+    async fn index_round(&self, turns: &Semaphore, progress: &mut Progress) -> Result<()> {
         if !progress.is_open {
-            progress.unindexed.start = self.open_index(handle).await?;
+            progress.unindexed.start = self.open_index().await?;
             progress.is_open = true;
         }
-        self.plan_index(handle, progress)?;
+        self.plan_index(progress)?;
 
         let Progress { unindexed, trimmed, compacted, .. } = progress;
         while !(Range::is_empty(unindexed) && Range::is_empty(trimmed) && Range::is_empty(compacted)) {
             let _turn = turns.acquire().await;
-            self.prune_stretch(handle, trimmed).await?;
-            self.prune_stretch(handle, compacted).await?;
-            self.add_stretch(handle, unindexed).await?;
+            self.prune_stretch(trimmed).await?;
+            self.prune_stretch(compacted).await?;
+            self.add_stretch(unindexed).await?;
         }
         Ok(())
     }
 
     /// Returns how far the stored index reaches, after deleting that of an earlier replica.
-    async fn open_index(&self, handle: &Handle) -> Result<i64> {
+    async fn open_index(&self) -> Result<i64> {
         // The loop before this one may have left a write in the queue.
-        self.change_index(handle, DerivedChange::Rows(Vec::new())).await?;
+        self.change_index(DerivedChange::Rows(Vec::new())).await?;
 
-        let replica = handle.local.raft().replica();
-        let stored = self.reader.derived(handle.local.group(), move |stored| rows::reach(stored, replica)).await;
+        let replica = self.log.local.raft().replica();
+        let stored =
+            self.log.context.reader.derived(self.log.local.group(), move |stored| rows::reach(stored, replica)).await;
         let Some(reach) = stored.map_err(|_| CallError::Retry)? else {
-            return self.change_index(handle, DerivedChange::Clear).await.map(|()| 0);
+            return self.change_index(DerivedChange::Clear).await.map(|()| 0);
         };
-        handle.of_named.index_reach.store(reach, Ordering::Release);
+        self.index_reach.store(reach, Ordering::Release);
         Ok(reach)
     }
 
-    fn plan_index(&self, handle: &Handle, progress: &mut Progress) -> Result<()> {
-        let group = handle.local.group();
-        let indexed_bytes = self.reader.group_bytes_upto(group, progress.applied);
-        let tail_bytes = self.reader.group_bytes(group).saturating_sub(indexed_bytes);
-        let is_large = tail_bytes >= TAIL_BYTES.min(handle.local.raft().segment().bytes);
+    fn plan_index(&self, progress: &mut Progress) -> Result<()> {
+        let group = self.log.local.group();
+        let indexed_bytes = self.log.context.reader.group_bytes_upto(group, progress.applied);
+        let tail_bytes = self.log.context.reader.group_bytes(group).saturating_sub(indexed_bytes);
+        let is_large = tail_bytes >= TAIL_BYTES.min(self.log.local.raft().segment().bytes);
 
-        handle.machine(|machine| {
+        self.log.machine(|machine| {
             // A loading log gets its records later, under offsets that it has already.
             if machine.stream().is_loading() {
                 return;
@@ -114,56 +114,58 @@ impl Cursors {
     }
 
     /// Indexes the beginning of `span`, and takes it off.
-    async fn add_stretch(&self, handle: &Handle, span: &mut Range<i64>) -> Result<()> {
+    async fn add_stretch(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
         }
-        if self.is_disk_low() {
+        if self.log.context.is_disk_low() {
             return Err(CallError::Retry);
         }
 
         let query = Query { patterns: Arc::default(), span: span.clone(), wanted: WANTED_MAX, backwards: false };
-        let mut hits = self.scan_hits(handle, query).await?;
+        let mut hits = self.scan_hits(query).await?;
         let end = hits.seen.end;
         if planted::is(Bug::StretchCutShort) {
             hits.seen.end -= 1;
         }
-        let subjects = handle.machine(|machine| hits.present(machine))?;
+        let subjects = self.log.machine(|machine| hits.present(machine))?;
 
         let mut added = rows::replace(end, &Subjects::new(), &subjects);
-        added.push(rows::head(handle.local.raft().replica(), end));
-        self.change_index(handle, DerivedChange::Rows(added)).await?;
-        handle.of_named.index_reach.store(end, Ordering::Release);
+        added.push(rows::head(self.log.local.raft().replica(), end));
+        self.change_index(DerivedChange::Rows(added)).await?;
+        self.index_reach.store(end, Ordering::Release);
         span.start = end;
         Ok(())
     }
 
     /// Drops the removed records of the first stretch that ends in `span`, and takes it off.
-    async fn prune_stretch(&self, handle: &Handle, span: &mut Range<i64>) -> Result<()> {
+    async fn prune_stretch(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
         }
         let left = span.clone();
-        let first = self.reader.derived(handle.local.group(), move |stored| rows::first_stretch(stored, left)).await;
+        let storage = &self.log.context.reader;
+        let first = storage.derived(self.log.local.group(), move |stored| rows::first_stretch(stored, left)).await;
         let Some((end, old)) = first.map_err(|_| CallError::Retry)? else {
             span.start = span.end;
             return Ok(());
         };
 
         let start = old.iter().filter_map(|(_, offsets)| offsets.first().copied()).min().unwrap_or(end);
-        let kept = handle.machine(|machine| Hits { subjects: old.clone(), seen: start..end }.present(machine))?;
+        let kept = self.log.machine(|machine| Hits { subjects: old.clone(), seen: start..end }.present(machine))?;
         if kept != old {
-            self.change_index(handle, DerivedChange::Rows(rows::replace(end, &old, &kept))).await?;
+            self.change_index(DerivedChange::Rows(rows::replace(end, &old, &kept))).await?;
         }
         span.start = end;
         Ok(())
     }
 
     /// A replica leaves the router before it is destroyed, and must get no row afterwards.
-    async fn change_index(&self, handle: &Handle, change: DerivedChange) -> Result<()> {
-        if !self.router.local(handle.local.group()).is_some_and(|local| Arc::ptr_eq(&local, &handle.local)) {
+    async fn change_index(&self, change: DerivedChange) -> Result<()> {
+        let routed = self.log.context.router.local(self.log.local.group());
+        if !routed.is_some_and(|local| Arc::ptr_eq(&local, &self.log.local)) {
             return Err(CallError::Retry);
         }
-        handle.local.raft().change_derived(change).await.map_err(|_| CallError::Retry)
+        self.log.local.raft().change_derived(change).await.map_err(|_| CallError::Retry)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::partition::PartitionMachine;
 use model::subject;
 
-use crate::delivery::digest;
+use crate::delivery::address::digest;
 
 /// The most offsets that one look asks for.
 pub(super) const WANTED_MAX: usize = 128 << 10;

@@ -5,10 +5,9 @@ use std::ops::Range;
 
 use model::record::BatchKind;
 
-use super::Result;
 use super::query::{Hits, Query};
+use super::{Result, SubjectIndex};
 use crate::delivery::page::subject_of;
-use crate::delivery::{Cursors, Handle};
 use crate::log::{Step, StoredBatch};
 use crate::message::view;
 use crate::rpc::streams::CallError;
@@ -19,22 +18,22 @@ const OFFSETS_PER_WANTED: usize = 1_024;
 const BYTES_MAX: usize = 2 << 20;
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
-impl Cursors {
+impl SubjectIndex {
     /// The query's span must end within the stable part of the log.
-    pub(super) async fn scan_hits(&self, handle: &Handle, query: Query) -> Result<Hits> {
+    pub(super) async fn scan_hits(&self, query: Query) -> Result<Hits> {
         tokio::task::yield_now().await;
         let Range { start, end } = query.span;
-        let nearest = handle.machine(|machine| query.clone().take_present(machine, 1).pop())?;
+        let nearest = self.log.machine(|machine| query.clone().take_present(machine, 1).pop())?;
         let Some(nearest) = nearest else { return Ok(query.no_hits()) };
 
         let mut width = query.wanted.saturating_mul(OFFSETS_PER_WANTED).min(OFFSETS_MAX) as i64;
         if !query.backwards {
-            let hits = self.scan_span(handle, &query, nearest..end.min(nearest + width)).await?;
+            let hits = self.scan_span(&query, nearest..end.min(nearest + width)).await?;
             return Ok(Hits { seen: start..hits.seen.end, ..hits });
         }
         // The log can only be read forwards, so fewer offsets are tried until they fit into one look.
         loop {
-            let hits = self.scan_span(handle, &query, start.max(nearest + 1 - width)..nearest + 1).await?;
+            let hits = self.scan_span(&query, start.max(nearest + 1 - width)..nearest + 1).await?;
             if hits.seen.end > nearest {
                 return Ok(Hits { seen: hits.seen.start..end, ..hits });
             }
@@ -43,8 +42,8 @@ impl Cursors {
     }
 
     /// Reads the beginning of `span`, at least one batch. Each subject occurs once in the hits.
-    async fn scan_span(&self, handle: &Handle, query: &Query, span: Range<i64>) -> Result<Hits> {
-        let (batches, end) = self.batches(handle, span.clone()).await?;
+    async fn scan_span(&self, query: &Query, span: Range<i64>) -> Result<Hits> {
+        let (batches, end) = self.batches(span.clone()).await?;
         let mut seen = span.start..end;
 
         let mut subjects: BTreeMap<String, Vec<i64>> = BTreeMap::new();
@@ -65,7 +64,7 @@ impl Cursors {
                 if !seen.contains(&offset) {
                     continue;
                 }
-                let subject = subject_of(&record, &handle.queue.name);
+                let subject = subject_of(&record, &self.log.queue.name);
                 if let Some(offsets) = subjects.get_mut(&*subject) {
                     offsets.push(offset);
                 } else if query.matches(&subject) {
@@ -78,8 +77,8 @@ impl Cursors {
 
     /// The first committed batches of `span`, and the offset below which none is left out. They are decoded afterwards,
     /// because apply waits for a scan's visitor.
-    async fn batches(&self, handle: &Handle, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
-        let (applied, clean) = handle.machine(|machine| (machine.applied().0, *machine.clean()))?;
+    async fn batches(&self, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
+        let (applied, clean) = self.log.machine(|machine| (machine.applied().0, *machine.clean()))?;
         let mut batches = Vec::new();
         let mut bytes = 0;
         let mut stopped_at = None;
@@ -97,13 +96,13 @@ impl Cursors {
             }
             if stopped_at.is_some() { Step::StopAfter } else { Step::Next }
         };
-        let scanned = self.0.log.scan_kept(&handle.local, span.start, applied, 0, collect).await;
+        let scanned = self.log.context.log().scan_kept(&self.log.local, span.start, applied, 0, collect).await;
         if let Some(place) = scanned.map_err(|_| CallError::Retry)? {
-            handle.local.remember(place.offset, place.index);
+            self.log.local.remember(place.offset, place.index);
         }
 
         // A snapshot that is installed meanwhile ends a scan early. Its moved records are to come, or have just come.
-        if stopped_at.is_none() && (clean.missing.is_some() || handle.machine(|machine| *machine.clean())? != clean) {
+        if stopped_at.is_none() && (clean.missing.is_some() || self.log.machine(|machine| *machine.clean())? != clean) {
             return Err(CallError::Retry);
         }
         Ok((batches, stopped_at.unwrap_or(span.end)))

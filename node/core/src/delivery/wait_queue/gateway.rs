@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::access::{Permit, Read};
-use crate::delivery::stream::gateway::{ATTEMPT, StreamError};
-use crate::delivery::{Cursors, NamedCursor, ReadWatermark};
+use crate::delivery::stream::gateway::{ATTEMPT, StreamError, StreamGateway};
+use crate::delivery::{NamedCursor, ReadWatermark};
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, CursorCall, Outcome, Ticket};
 
@@ -22,10 +22,14 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 type Key = (GroupId, String);
 
-#[derive(Default)]
-pub(crate) struct Lines {
+/// Lets this node's consumers wait for their turn at a named cursor. Cheap to clone.
+#[derive(Clone)]
+pub struct WaitQueueGateway(Arc<Inner>);
+
+struct Inner {
+    streams: StreamGateway,
     last_number: AtomicU64,
-    all: Mutex<BTreeMap<Key, Line>>,
+    lines: Mutex<BTreeMap<Key, Line>>,
 }
 
 #[derive(Default)]
@@ -48,26 +52,13 @@ struct State {
 
 /// A consumer's place in the line of a cursor, for all takes of one request. Dropping it passes its turn on.
 pub struct LinePlace {
-    cursors: Cursors,
+    gateway: WaitQueueGateway,
     cursor: NamedCursor,
     state: Arc<State>,
 }
 
 fn key(cursor: &NamedCursor) -> Key {
     (cursor.stream.group(), cursor.name.clone())
-}
-
-impl Lines {
-    fn with<R>(&self, cursor: &NamedCursor, change: impl FnOnce(&mut Line) -> R) -> R {
-        let key = key(cursor);
-        let mut all = self.all.lock();
-        let mut line = all.remove(&key).unwrap_or_default();
-        let result = change(&mut line);
-        if line.is_followed || !line.places.is_empty() {
-            all.insert(key, line);
-        }
-        result
-    }
 }
 
 impl Line {
@@ -88,7 +79,7 @@ impl Line {
 impl LinePlace {
     /// Whether the leader shares messages among the places of all nodes. Otherwise the fastest take wins.
     pub fn gets_shares(&self) -> bool {
-        self.cursors.image.borrow().require(Level::V5).is_ok()
+        self.gateway.0.streams.context().image.borrow().require(Level::V5).is_ok()
     }
 
     /// The ticket for a take of `count` messages, which uses the turn. `None` if the leader may know no line.
@@ -111,26 +102,30 @@ impl LinePlace {
     pub fn leave(&self) {
         let had_turn = self.state.has_turn.send_replace(false);
         if self.state.wanted.swap(0, Ordering::Relaxed) > 0 || had_turn {
-            self.cursors.leave_line(&self.cursor, vec![self.state.ticket.number]);
+            self.gateway.leave_line(&self.cursor, vec![self.state.ticket.number]);
         }
     }
 }
 
 impl Drop for LinePlace {
     fn drop(&mut self) {
-        self.cursors.0.lines.with(&self.cursor, |line| line.places.remove(&self.state.ticket.number));
+        self.gateway.with_line(&self.cursor, |line| line.places.remove(&self.state.ticket.number));
         self.leave();
     }
 }
 
-impl Cursors {
+impl WaitQueueGateway {
+    pub(crate) fn new(streams: StreamGateway) -> Self {
+        Self(Arc::new(Inner { streams, last_number: AtomicU64::new(0), lines: Mutex::default() }))
+    }
+
     /// A place for a consumer that will wait if it finds too little. Unless it `wants_rest`, any message ends its wait.
     pub fn line_place(&self, cursor: &NamedCursor, wants_rest: bool) -> LinePlace {
-        let number = self.0.lines.last_number.fetch_add(1, Ordering::Relaxed);
-        let ticket = Ticket { gateway: self.0.session, number, wants_rest };
+        let number = self.0.last_number.fetch_add(1, Ordering::Relaxed);
+        let ticket = Ticket { gateway: self.0.streams.context().session(), number, wants_rest };
         let state = Arc::new(State { ticket, wanted: AtomicUsize::new(0), has_turn: watch::Sender::new(false) });
-        self.0.lines.with(cursor, |line| line.places.insert(number, state.clone()));
-        LinePlace { cursors: self.clone(), cursor: cursor.clone(), state }
+        self.with_line(cursor, |line| line.places.insert(number, state.clone()));
+        LinePlace { gateway: self.clone(), cursor: cursor.clone(), state }
     }
 
     /// Waits, through any elections, until the place's next take may find more than its last, which has `seen` the log.
@@ -143,22 +138,37 @@ impl Cursors {
     ) -> Result<(), StreamError> {
         let mut has_turn = place.state.has_turn.subscribe();
         if !place.gets_shares() {
-            let first = self.0.lines.with(&place.cursor, |line| line.first.clone());
+            let first = self.with_line(&place.cursor, |line| line.first.clone());
             let _first = first.lock().await;
-            return self.wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen }).await;
+            return self
+                .0
+                .streams
+                .wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen })
+                .await;
         }
 
         place.state.wanted.fetch_max(1, Ordering::Relaxed);
-        if !self.0.lines.with(&place.cursor, |line| std::mem::replace(&mut line.is_followed, true)) {
-            self.work("turns of a cursor", self.clone().follow_line(place.cursor.clone()));
+        if !self.with_line(&place.cursor, |line| std::mem::replace(&mut line.is_followed, true)) {
+            self.0.streams.context().work("turns of a cursor", self.clone().follow_line(place.cursor.clone()));
         }
         let _the_place_has_the_sender = has_turn.wait_for(|has_turn| *has_turn).await.is_ok();
         Ok(())
     }
 
     /// How many consumers of this node wait for the cursor.
-    pub fn waiting_for(&self, cursor: &NamedCursor) -> usize {
-        self.0.lines.with(cursor, |line| line.waiting().count()) + self.0.watched.waiting(cursor)
+    pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
+        self.with_line(cursor, |line| line.waiting().count())
+    }
+
+    fn with_line<R>(&self, cursor: &NamedCursor, change: impl FnOnce(&mut Line) -> R) -> R {
+        let key = key(cursor);
+        let mut all = self.0.lines.lock();
+        let mut line = all.remove(&key).unwrap_or_default();
+        let result = change(&mut line);
+        if line.is_followed || !line.places.is_empty() {
+            all.insert(key, line);
+        }
+        result
     }
 
     /// Asks the leader for turns, for as long as a place waits.
@@ -166,7 +176,7 @@ impl Cursors {
         let mut renewed: Option<Instant> = None;
         loop {
             let renews = renewed.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL);
-            let places = self.0.lines.with(&cursor, |line| {
+            let places = self.with_line(&cursor, |line| {
                 let is_waited_for = line.waiting().next().is_some();
                 line.is_followed = is_waited_for;
                 let named = line.waiting().take(if renews { usize::MAX } else { 0 });
@@ -178,18 +188,18 @@ impl Cursors {
                 renewed = Some(Instant::now());
             }
 
-            let call = cursor.call(CursorCall::AwaitTurns { gateway: self.0.session, places });
-            let turns = match self.call(&cursor.stream, call).await {
+            let call = cursor.call(CursorCall::AwaitTurns { gateway: self.0.streams.context().session(), places });
+            let turns = match self.0.streams.call(&cursor.stream, call).await {
                 Ok((Outcome::Turns(turns), _)) => turns,
                 Err(StreamError::Unavailable(_)) => Vec::new(),
                 // Each consumer learns from its own take what is wrong.
-                _ => self.0.lines.with(&cursor, |line| line.places.keys().copied().collect()),
+                _ => self.with_line(&cursor, |line| line.places.keys().copied().collect()),
             };
             // The leader may be new.
             if turns.is_empty() {
                 renewed = None;
             }
-            let unknown = self.0.lines.with(&cursor, |line| line.wake(turns));
+            let unknown = self.with_line(&cursor, |line| line.wake(turns));
             if !unknown.is_empty() {
                 self.leave_line(&cursor, unknown);
             }
@@ -198,12 +208,13 @@ impl Cursors {
 
     /// Tries once, since the places lapse anyway.
     fn leave_line(&self, cursor: &NamedCursor, numbers: Vec<u64>) {
+        let context = self.0.streams.context();
         let group = cursor.stream.group();
-        let Some(leader) = self.router.leader(group).node else { return };
-        let leave = Request::Stream(cursor.call(CursorCall::Leave { gateway: self.0.session, numbers }));
-        let cursors = self.clone();
-        self.work("places that are given up", async move {
-            let _or_lapsed = timeout(ATTEMPT, cursors.send_request(leader, group, leave, Vec::new())).await;
+        let Some(leader) = context.router.leader(group).node else { return };
+        let leave = Request::Stream(cursor.call(CursorCall::Leave { gateway: context.session(), numbers }));
+        let sender = context.clone();
+        context.work("places that are given up", async move {
+            let _or_lapsed = timeout(ATTEMPT, sender.send_request(leader, group, leave, Vec::new())).await;
         });
     }
 }

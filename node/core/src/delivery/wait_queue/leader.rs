@@ -1,18 +1,31 @@
 //! The lines of a log's named cursors. Only a cursor for which a consumer waits has one.
+//! Invariant: a share only bounds a take. No message depends on the line, so the next leader begins without it.
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use model::stream::CursorRef;
+use model::partition::PartitionMachine;
+use model::stream::{Cursor, CursorRef};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
-use super::waiters::{Line, PLACE_TIMEOUT};
+use super::waiters::{Demand, Line, PLACE_TIMEOUT, Supply};
+use crate::delivery::leases::until_due;
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::proposals::{Result, Waiting};
+use crate::delivery::served_log::{Handle, WAIT, extent_of};
+use crate::rpc::streams::{CallError, Outcome, Ticket};
 
-#[derive(Default)]
-pub(crate) struct Lines {
+/// The most messages that a deal counts one by one.
+const COUNTED_MAX: usize = 16 * PAGE_MAX;
+
+/// The wait queues of one log on its leader. Gives each take its share, and tells gateways of their places' turns.
+pub(crate) struct WaitQueues {
+    log: Arc<Handle>,
     state: Mutex<State>,
     /// Marked when a place may have got a turn, or may need one.
-    pub(crate) changes: watch::Sender<()>,
+    changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -21,8 +34,103 @@ struct State {
     swept: Option<Instant>,
 }
 
-impl Lines {
-    pub(crate) fn with<R>(&self, which: CursorRef, change: impl FnOnce(&mut Line) -> R) -> R {
+impl WaitQueues {
+    pub(crate) fn new(log: Arc<Handle>) -> Self {
+        Self { log, state: Mutex::default(), changes: watch::Sender::default() }
+    }
+
+    /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
+    /// to deal, and the takes keep their counts. `supply` counts the cursor's messages, given how many are wanted.
+    pub(crate) fn allocate(
+        &self,
+        which: CursorRef,
+        takes: &mut [Waiting],
+        supply: impl FnOnce(usize) -> Result<Supply>,
+    ) -> Result<bool> {
+        let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
+        let of_line = self.with(which, |line| line.wanted());
+        let wanted = demands.iter().map(|demand| demand.count).fold(of_line, usize::saturating_add).min(COUNTED_MAX);
+        let supply = supply(wanted)?;
+
+        let (shares, has_places) =
+            self.with(which, |line| (line.deal(&demands, supply, Instant::now()), !line.is_empty()));
+        if has_places || of_line > 0 {
+            self.changes.send_replace(());
+        }
+        // Without a supply the plan still looks, since the filter may be unable to go on.
+        if supply.count > 0 {
+            for (take, share) in takes.iter_mut().zip(shares) {
+                take.is_rationed = share < take.share.min(supply.count);
+                take.share = share;
+            }
+        }
+        Ok(supply.count > 0)
+    }
+
+    pub(crate) async fn await_turns(
+        &self,
+        which: CursorRef,
+        gateway: u64,
+        places: Vec<(Ticket, usize)>,
+    ) -> Result<Outcome> {
+        let mut news = self.log.local.news();
+        let mut changes = self.changes.subscribe();
+        let until = Instant::now() + WAIT;
+        self.with(which, |line| line.renew(gateway, &places, Instant::now()));
+
+        while self.log.is_open() {
+            let now = Instant::now();
+            let now_ms = self.log.wall_ms();
+            let (due, unread_at) = self.log.named(which, |cursor, machine| {
+                (until_due(cursor, machine, now_ms), unread_at(cursor, machine, now_ms))
+            })?;
+            let (turns, has_place, lapse) = self.with(which, |line| {
+                line.lapse(now);
+                let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| line.is_behind(at, now));
+                if has_news && line.call_first(now) {
+                    self.changes.send_replace(());
+                }
+                (line.tell(gateway), line.has_place_of(gateway), line.next_lapse())
+            });
+            // A gateway without a place may have waiters that the line has lost, and names them in its next call.
+            if !turns.is_empty() || !has_place || now >= until {
+                return Ok(Outcome::Turns(turns));
+            }
+
+            let next_due = due.filter(|pause| !pause.is_zero()).map(|pause| now + pause.min(WAIT));
+            let wake = next_due.into_iter().chain(lapse).fold(until, Instant::min);
+            tokio::select! {
+                biased;
+                changed = news.changed() => changed.map_err(|_| CallError::Retry)?,
+                _ = changes.changed() => {}
+                () = sleep_until(wake) => {}
+            }
+        }
+        Err(CallError::Retry)
+    }
+
+    /// How many consumers of all nodes wait in the line of a cursor.
+    pub(crate) fn waiting_in_line(&self, name: &str) -> usize {
+        let which = self.log.machine(|machine| machine.stream().cursor(name).map(|(which, _)| which));
+        which.ok().flatten().map_or(0, |which| self.with(which, |line| line.waiting()))
+    }
+
+    /// Whether the cursor's line has any place.
+    pub(crate) fn is_awaited(&self, which: CursorRef) -> bool {
+        self.with(which, |line| !line.is_empty())
+    }
+
+    pub(crate) fn leave(&self, which: CursorRef, gateway: u64, numbers: &[u64]) {
+        self.with(which, |line| line.leave(gateway, numbers));
+        self.changes.send_replace(());
+    }
+
+    /// Puts a take that has got nothing of its share at the front of the line.
+    pub(crate) fn put_back(&self, which: CursorRef, ticket: Ticket, wanted: usize) {
+        self.with(which, |line| line.put_back(ticket, wanted, Instant::now()));
+    }
+
+    fn with<R>(&self, which: CursorRef, change: impl FnOnce(&mut Line) -> R) -> R {
         let mut state = self.state.lock();
         // No call comes for the line of a closed cursor.
         if state.swept.is_none_or(|at| at.elapsed() >= PLACE_TIMEOUT) {
@@ -39,4 +147,10 @@ impl Lines {
         }
         result
     }
+}
+
+/// The log's applied index, if the cursor has unread messages and may hand out more.
+fn unread_at(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<u64> {
+    let has_unread = cursor.credit() > 0 && cursor.unread(extent_of(cursor, machine)).next().is_some();
+    (has_unread && cursor.pause_at(now_ms).is_none()).then_some(machine.applied().0)
 }

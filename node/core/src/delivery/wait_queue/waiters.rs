@@ -11,12 +11,12 @@ use crate::rpc::streams::Ticket;
 /// A place that has not used its turn for this long leaves the line.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
 /// So does a place that its gateway has not named for this long.
-pub(crate) const PLACE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// No entry tells an ordered cursor that the node's budget lets it look further ahead; only a take finds out.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Line {
+pub(super) struct Line {
     places: VecDeque<Place>,
     /// The log's applied index at the last deal, and its time. `None` once a share may have returned.
     dealt: Option<(u64, Instant)>,
@@ -37,9 +37,9 @@ struct Place {
 }
 
 /// What a take asks for.
-pub(crate) struct Demand {
-    pub(crate) ticket: Option<Ticket>,
-    pub(crate) count: usize,
+pub(super) struct Demand {
+    pub(super) ticket: Option<Ticket>,
+    pub(super) count: usize,
 }
 
 /// What a cursor has to hand out.
@@ -64,22 +64,22 @@ impl Place {
 }
 
 impl Line {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
 
     /// The number of places whose consumers wait.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(super) fn waiting(&self) -> usize {
         self.places.iter().filter(|place| place.ticket.is_some()).count()
     }
 
-    pub(crate) fn wanted(&self) -> usize {
+    pub(super) fn wanted(&self) -> usize {
         self.places.iter().map(|place| place.wanted).fold(0, usize::saturating_add)
     }
 
     /// Deals the supply to the line, at whose back the takes without a place stand. Returns the share of each take.
     /// The other places keep theirs, and get a turn.
-    pub(crate) fn deal(&mut self, takes: &[Demand], supply: Supply, now: Instant) -> Vec<usize> {
+    pub(super) fn deal(&mut self, takes: &[Demand], supply: Supply, now: Instant) -> Vec<usize> {
         self.lapse(now);
         self.dealt = Some((supply.applied, now));
         for (index, take) in takes.iter().enumerate() {
@@ -139,19 +139,19 @@ impl Line {
     }
 
     /// For a take that has found nothing of its share, since an earlier one has gone on to the end of a batch.
-    pub(crate) fn put_back(&mut self, ticket: Ticket, wanted: usize, now: Instant) {
+    pub(super) fn put_back(&mut self, ticket: Ticket, wanted: usize, now: Instant) {
         self.places.retain(|place| place.ticket != Some(ticket));
         self.places.push_front(Place::new(Some(ticket), wanted, now));
     }
 
     /// Whether a deal may find unread messages that the last one has not.
-    pub(crate) fn is_behind(&self, applied: u64, now: Instant) -> bool {
+    pub(super) fn is_behind(&self, applied: u64, now: Instant) -> bool {
         self.dealt.is_none_or(|(then, at)| applied > then || now >= at + LOOK_INTERVAL)
     }
 
     /// Gives the first place a turn, unless a take is expected anyway. Its take brings the deal, since only a plan
     /// knows what a filter or an order by key leaves. Returns whether the turn is new.
-    pub(crate) fn call_first(&mut self, now: Instant) -> bool {
+    pub(super) fn call_first(&mut self, now: Instant) -> bool {
         if self.next_lapse().is_some() {
             return false;
         }
@@ -161,7 +161,7 @@ impl Line {
     }
 
     /// The numbers of the gateway's places that have got a turn since it last asked.
-    pub(crate) fn tell(&mut self, gateway: u64) -> Vec<u64> {
+    pub(super) fn tell(&mut self, gateway: u64) -> Vec<u64> {
         let mut numbers = Vec::new();
         for place in self.places.iter_mut().filter(|place| place.turn.is_some() && !place.is_told) {
             if let Some(number) = place.number_at(gateway) {
@@ -173,7 +173,7 @@ impl Line {
     }
 
     /// Keeps these places of a gateway, and adds the unknown ones.
-    pub(crate) fn renew(&mut self, gateway: u64, places: &[(Ticket, usize)], now: Instant) {
+    pub(super) fn renew(&mut self, gateway: u64, places: &[(Ticket, usize)], now: Instant) {
         let mut unknown: BTreeMap<u64, &(Ticket, usize)> = places.iter().map(|one| (one.0.number, one)).collect();
         for place in &mut self.places {
             if place.number_at(gateway).is_some_and(|number| unknown.remove(&number).is_some()) {
@@ -183,18 +183,18 @@ impl Line {
         self.places.extend(unknown.into_values().map(|&(ticket, wanted)| Place::new(Some(ticket), wanted, now)));
     }
 
-    pub(crate) fn has_place_of(&self, gateway: u64) -> bool {
+    pub(super) fn has_place_of(&self, gateway: u64) -> bool {
         self.places.iter().any(|place| place.number_at(gateway).is_some())
     }
 
     /// The place may be gone already, and its last take may have failed to use its share.
-    pub(crate) fn leave(&mut self, gateway: u64, numbers: &[u64]) {
+    pub(super) fn leave(&mut self, gateway: u64, numbers: &[u64]) {
         self.places.retain(|place| !place.number_at(gateway).is_some_and(|number| numbers.contains(&number)));
         self.dealt = None;
     }
 
     /// Removes the places whose time is over. A gateway that has not even asked for a turn loses all of its places.
-    pub(crate) fn lapse(&mut self, now: Instant) {
+    pub(super) fn lapse(&mut self, now: Instant) {
         let is_late = |place: &Place| place.turn.is_some_and(|since| now >= since + TURN_TIMEOUT);
         let untold = self.places.iter().filter(|place| is_late(place) && !place.is_told);
         let mut silent: Vec<u64> = untold.filter_map(|place| place.ticket).map(|ticket| ticket.gateway).collect();
@@ -212,7 +212,7 @@ impl Line {
     }
 
     /// When the oldest turn is over.
-    pub(crate) fn next_lapse(&self) -> Option<Instant> {
+    pub(super) fn next_lapse(&self) -> Option<Instant> {
         self.places.iter().filter_map(|place| place.turn).min().map(|since| since + TURN_TIMEOUT)
     }
 }

@@ -159,7 +159,9 @@ impl Routing {
         // Only a message without queues can turn out to be unroutable. Any other frees its body here.
         let returnable = copies.is_empty().then_some(content);
         let sending = join_all(
-            copies.into_iter().map(|(queue, message)| queues.cursors().publish_to(Permit::node(queue), message)),
+            copies
+                .into_iter()
+                .map(|(queue, message)| queues.cursors().queues().publish_to(Permit::node(queue), message)),
         );
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
 

@@ -52,23 +52,24 @@ async fn removed_and_trimmed_records_are_not_delivered_and_keep_no_lock() {
     let stream = queues.stream("events").unwrap().unwrap();
     let events = PartitionRef { topic: stream.queue().topic, ..JOBS };
     let cursors = queues.cursors();
+    let streams = cursors.streams();
 
     let entry =
         NewEntry { writer: &owner, key: None, value: Some(b"job"), headers: &[], id: WantedId::Next, once: None };
     let mut ids = Vec::new();
     for _ in 0..5 {
-        ids.push(cursors.append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap().id);
+        ids.push(streams.append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap().id);
     }
-    assert_eq!(cursors.remove(&Permit::node(stream.clone()), &[ids[2]]).await, Ok(1));
+    assert_eq!(streams.remove(&Permit::node(stream.clone()), &[ids[2]]).await, Ok(1));
     let session = scene.session();
     assert_eq!(acquire(&session, events).await, [(0, 1), (1, 1), (3, 1), (4, 1)]);
 
-    assert_eq!(cursors.remove(&Permit::node(stream.clone()), &[ids[3]]).await, Ok(1));
+    assert_eq!(streams.remove(&Permit::node(stream.clone()), &[ids[3]]).await, Ok(1));
     let trim = TrimRequest { keep: TrimStrategy::From(ids[1]), as_of: None, block: 1, limit: None };
-    assert_eq!(cursors.trim(&Permit::node(stream.clone()), trim).await, Ok(1));
+    assert_eq!(streams.trim(&Permit::node(stream.clone()), trim).await, Ok(1));
     release(&session, events, 0, 4).await;
     assert_eq!(acquire(&session, events).await, [(1, 2), (4, 2)]);
-    assert_eq!(cursors.describe_cursor(&Permit::node(stream.cursor(GROUP))).await.unwrap().pending, 2);
+    assert_eq!(cursors.consumers().describe_cursor(&Permit::node(stream.cursor(GROUP))).await.unwrap().pending, 2);
     scene.node.stop().await;
 }
 
@@ -103,7 +104,7 @@ async fn no_seek_gives_a_held_record_to_a_second_member() {
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
     let cursor = Permit::node(scene.cursor());
-    assert!(scene.rooms.queues.cursors().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
+    assert!(scene.rooms.queues.cursors().consumers().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
     assert_eq!(acquire(&scene.session(), JOBS).await, []);
     scene.node.stop().await;
 }

@@ -9,23 +9,24 @@ use model::named::Named;
 use model::stream::{Count, CursorRef, LeaseVerdict, Position, Receipt, Terms, Unsent};
 use parking_lot::Mutex;
 
+use super::ConsumerGateway;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::StreamError;
-use crate::delivery::{ClaimRequest, ClaimTarget, Cursors, Handle, NamedCursor, PullError};
+use crate::delivery::{ClaimRequest, ClaimTarget, Handle, NamedCursor, PullError};
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 /// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
 /// has no leader, and few of them hold messages. Answered takes are bounded by what their cursors may have pending.
-pub(crate) const GIVEN_BACK_MAX: usize = 4_096;
+pub(super) const GIVEN_BACK_MAX: usize = 4_096;
 
 /// Messages on their way to a client. Dropping it gives back those that are not sent.
 #[must_use]
 pub struct Handover {
-    cursors: Cursors,
+    gateway: ConsumerGateway,
     /// By token.
     takes: Mutex<BTreeMap<u64, Taken>>,
     /// By token, the takes of share groups, whose logs are led here.
-    pub(crate) acquisitions: Mutex<BTreeMap<u64, (Arc<Handle>, CursorRef)>>,
+    acquisitions: Mutex<BTreeMap<u64, (Arc<Handle>, CursorRef)>>,
     /// The messages below this offset are sent.
     unsent_from: i64,
     /// The verdicts that travel with the takes.
@@ -59,11 +60,21 @@ impl Handover {
 
     /// Whether a drop would give back what a take or a claim has got.
     pub fn can_give_back(&self) -> bool {
-        !self.takes.lock().is_empty() && self.cursors.image().require(Level::V5).is_ok()
+        !self.takes.lock().is_empty() && self.gateway.streams.context().image().require(Level::V5).is_ok()
+    }
+
+    /// Notes the take of a share group, before the take is proposed.
+    pub(crate) fn note_acquisition(&self, token: u64, log: Arc<Handle>, which: CursorRef) {
+        self.acquisitions.lock().insert(token, (log, which));
+    }
+
+    /// Forgets the take of a share group that has acquired no records.
+    pub(crate) fn forget_acquisition(&self, token: u64) {
+        self.acquisitions.lock().remove(&token);
     }
 
     /// Makes the take or claim that has this token.
-    pub(crate) async fn call(
+    pub(super) async fn call(
         &self,
         cursor: &NamedCursor,
         token: u64,
@@ -73,7 +84,7 @@ impl Handover {
         let taken = Taken { cursor: cursor.clone(), consumer, is_answered: false, leased: Vec::new() };
         let call = self.with_receipts(cursor, call).await?;
         self.takes.lock().insert(token, taken);
-        let answer = self.cursors.call(&cursor.stream, call).await;
+        let answer = self.gateway.streams.call(&cursor.stream, call).await;
 
         let mut takes = self.takes.lock();
         takes.entry(token).and_modify(|taken| taken.is_answered = answer.is_ok());
@@ -95,11 +106,13 @@ impl Handover {
 
     /// Settles the receipts first if the leader may not take them with the call.
     async fn with_receipts(&self, cursor: &NamedCursor, call: CursorCall) -> Result<Call, StreamError> {
-        if (1..=PAGE_MAX).contains(&self.receipts.len()) && self.cursors.image().require(Level::V5).is_ok() {
+        if (1..=PAGE_MAX).contains(&self.receipts.len())
+            && self.gateway.streams.context().image().require(Level::V5).is_ok()
+        {
             return Ok(Call::AfterReceipts { name: cursor.name.clone(), receipts: self.receipts.clone(), call });
         }
         for some in self.receipts.chunks(PAGE_MAX) {
-            Box::pin(self.cursors.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec())))).await?;
+            Box::pin(self.gateway.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec())))).await?;
         }
         Ok(cursor.call(call))
     }
@@ -112,15 +125,15 @@ impl Drop for Handover {
         }
         for (token, taken) in std::mem::take(self.takes.get_mut()) {
             let unsent = Unsent { token, from: self.unsent_from };
-            self.cursors.work("unsent deliveries", self.cursors.clone().give_back(taken, unsent));
+            self.gateway.streams.context().work("unsent deliveries", self.gateway.clone().give_back(taken, unsent));
         }
     }
 }
 
-impl Cursors {
+impl ConsumerGateway {
     pub fn handover(&self) -> Handover {
         Handover {
-            cursors: self.clone(),
+            gateway: self.clone(),
             takes: Mutex::default(),
             acquisitions: Mutex::default(),
             unsent_from: 0,
@@ -130,16 +143,16 @@ impl Cursors {
 
     /// Tries for as long as the log has no leader.
     async fn give_back(self, taken: Taken, unsent: Unsent) {
-        let place = self.0.giving_back.try_acquire();
+        let place = self.giving_back.try_acquire();
         if place.is_err() && !taken.is_answered {
             return;
         }
-        if self.image().require(Level::V5).is_err() {
+        if self.streams.context().image().require(Level::V5).is_err() {
             let _or_counted = Box::pin(self.release(taken, unsent.from)).await;
             return;
         }
         let call = taken.cursor.call(CursorCall::GiveBack(Named(unsent)));
-        while let Err(StreamError::Unavailable(_)) = self.call(&taken.cursor.stream, call.clone()).await {}
+        while let Err(StreamError::Unavailable(_)) = self.streams.call(&taken.cursor.stream, call.clone()).await {}
     }
 
     /// At level 4 only the messages of an answered pull go back: a claim lowers their count, and a receipt frees them.
@@ -155,11 +168,11 @@ impl Cursors {
             let of = ClaimTarget::Ids(messages.iter().map(|message| message.id).collect());
             let terms = Terms { count: Count::Set(deliveries), own_only: true, ..Terms::default() };
             let claim = ClaimRequest { consumer: consumer.clone(), of, terms };
-            self.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?;
+            self.streams.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?;
 
             let verdict = LeaseVerdict::Release { delay_ms: 0 };
             let receipts = messages.iter().map(|one| Receipt { offset: one.offset, deliveries, verdict }).collect();
-            self.call(&cursor.stream, cursor.call(CursorCall::Settle(receipts))).await?;
+            self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(receipts))).await?;
         }
         Ok(())
     }

@@ -8,17 +8,18 @@ use model::named::Named;
 use model::stream::{Receipt, Rules, StreamRefusal};
 use tokio::time::sleep;
 
+use super::ConsumerGateway;
 use crate::access::{Permit, Read};
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::{StreamError, unexpected};
-use crate::delivery::{ByteLimit, CursorStart, Cursors, Handover, Leased, LinePlace, NamedCursor, Page, TakeRequest};
+use crate::delivery::{ByteLimit, CursorStart, Handover, Leased, LinePlace, NamedCursor, Page, TakeRequest};
 use crate::rpc::streams::{Call, CursorCall, Outcome, Pull};
 
 /// The least and the most time between two calls that only keep a cursor in use.
 const USE_INTERVAL_MS_MIN: i64 = 20;
 const USE_INTERVAL_MS_MAX: i64 = 1_000;
 
-impl Cursors {
+impl ConsumerGateway {
     /// Creates the cursor with rules, unless one of its name exists. From storage level 5 on, the log refuses it if it
     /// has `consumers_max` cursors with leases already.
     pub async fn open_with(
@@ -28,16 +29,16 @@ impl Cursors {
         mut rules: Rules,
         consumers_max: Option<u64>,
     ) -> Result<(), StreamError> {
-        let is_judged = self.image.borrow().require(Level::V5).is_ok();
+        let is_judged = self.streams.context().image.borrow().require(Level::V5).is_ok();
         if let Some(leases) = &mut rules.leases {
             if leases.paused_until_ms.is_some() {
-                self.image.borrow().require(Level::V5)?;
+                self.streams.context().image.borrow().require(Level::V5)?;
             }
             leases.consumers_max = consumers_max.filter(|_| is_judged);
         }
 
         let open = Call::OpenWith { name: cursor.name.clone(), token: rand::random(), from, rules: Named(rules) };
-        self.change(&cursor.stream, open).await.map(drop)
+        self.streams.change(&cursor.stream, open).await.map(drop)
     }
 
     /// Replaces the rules of the cursor that was generation at this index. Those that people set by name must come from
@@ -48,7 +49,8 @@ impl Cursors {
         generation: u64,
         rules: Rules,
     ) -> Result<(), StreamError> {
-        self.change(&cursor.stream, cursor.call(CursorCall::SetRules { generation, rules: Named(rules) }))
+        self.streams
+            .change(&cursor.stream, cursor.call(CursorCall::SetRules { generation, rules: Named(rules) }))
             .await
             .map(drop)
     }
@@ -60,20 +62,22 @@ impl Cursors {
         generation: u64,
         until_ms: Option<i64>,
     ) -> Result<(), StreamError> {
-        self.image.borrow().require(Level::V5)?;
-        self.change(&cursor.stream, cursor.call(CursorCall::Pause { generation, until_ms })).await.map(drop)
+        self.streams.context().image.borrow().require(Level::V5)?;
+        self.streams.change(&cursor.stream, cursor.call(CursorCall::Pause { generation, until_ms })).await.map(drop)
     }
 
     /// Passes over the unread messages in these ascending ranges of offsets.
     pub async fn skip(&self, cursor: &Permit<Read, NamedCursor>, ranges: &[(i64, i64)]) -> Result<(), StreamError> {
         for some in ranges.chunks(PAGE_MAX) {
-            self.change(&cursor.stream, cursor.call(CursorCall::Skip(Ranges::of(some.iter().copied())))).await?;
+            self.streams
+                .change(&cursor.stream, cursor.call(CursorCall::Skip(Ranges::of(some.iter().copied()))))
+                .await?;
         }
         Ok(())
     }
 
     /// As [`Self::take_in_line`], with the messages that are due before the unread ones. The page may be empty though
-    /// more is left. `note` is the [digest](crate::delivery::stream::gateway::digest) of the note by which the caller will deliver.
+    /// more is left. `note` is the [digest](crate::delivery::digest) of the note by which the caller will deliver.
     pub async fn pull(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -114,7 +118,7 @@ impl Cursors {
 
     /// One step of [`Self::keep_in_use`]. Fails only if the cursor is gone.
     pub async fn note_in_use(&self, cursor: &Permit<Read, NamedCursor>) -> Result<(), StreamError> {
-        match Box::pin(self.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
+        match Box::pin(self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
             Ok(_) | Err(StreamError::Unavailable(_)) => Ok(()),
             Err(gone) => Err(gone),
         }
@@ -127,7 +131,7 @@ impl Cursors {
         receipts: &[Receipt],
     ) -> Result<(), StreamError> {
         for some in receipts.chunks(PAGE_MAX) {
-            self.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec()))).await?;
+            self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec()))).await?;
         }
         Ok(())
     }
@@ -140,7 +144,7 @@ impl Cursors {
         generation: u64,
         receipts: &[Receipt],
     ) -> Result<(), StreamError> {
-        let is_known = self.image().require(Level::V5).is_ok();
+        let is_known = self.streams.context().image().require(Level::V5).is_ok();
         for some in receipts.chunks(PAGE_MAX) {
             let call = if is_known {
                 CursorCall::SettleGeneration { generation, receipts: some.to_vec() }
@@ -149,7 +153,7 @@ impl Cursors {
             } else {
                 return Err(StreamRefusal::NoCursor.into());
             };
-            self.call(&cursor.stream, cursor.call(call)).await?;
+            self.streams.call(&cursor.stream, cursor.call(call)).await?;
         }
         Ok(())
     }

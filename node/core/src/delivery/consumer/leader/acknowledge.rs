@@ -1,23 +1,36 @@
 //! Turns a client's receipts into those that apply needs, by what the leader knows of the cursor.
 //! Invariant: a terminated message dies before an acknowledgement of earlier ones could cover it.
+use std::time::Duration;
+
 use model::stream::{Cursor, CursorRef, Id, LeaseVerdict, Receipt};
 
-use crate::delivery::Handle;
-use crate::delivery::dispatch::stream_calls::Result;
+use super::ConsumerLeader;
+use crate::delivery::proposals::Result;
+use crate::rpc::streams::Outcome;
 
-impl Handle {
+impl ConsumerLeader {
+    pub(super) async fn settle_receipts(
+        &self,
+        name: &str,
+        which: CursorRef,
+        receipts: Vec<Receipt>,
+    ) -> Result<Outcome> {
+        self.note_use(name, Duration::ZERO);
+        self.acknowledge(which, receipts).await.map(|()| Outcome::Changed(0))
+    }
+
     /// Returns once the receipts are committed.
-    pub(crate) async fn acknowledge(&self, which: CursorRef, mut receipts: Vec<Receipt>) -> Result<()> {
+    async fn acknowledge(&self, which: CursorRef, mut receipts: Vec<Receipt>) -> Result<()> {
         if receipts.iter().any(|receipt| receipt.verdict == LeaseVerdict::Renew) {
-            self.named(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
+            self.log.named(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
         }
         let terminated = receipts.iter().filter(|receipt| receipt.verdict == LeaseVerdict::Reject);
         let last_terminated = terminated.map(|receipt| receipt.offset).max();
-        self.settle(which, receipts).await?;
+        self.log.settle(which, receipts).await?;
 
         if let Some(offset) = last_terminated {
-            let earlier = self.named(which, |cursor, _| accept_before(cursor, offset))?;
-            self.settle(which, Vec::from_iter(earlier)).await?;
+            let earlier = self.log.named(which, |cursor, _| accept_before(cursor, offset))?;
+            self.log.settle(which, Vec::from_iter(earlier)).await?;
         }
         Ok(())
     }

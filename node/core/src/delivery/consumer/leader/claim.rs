@@ -1,14 +1,16 @@
-//! Claims the pending messages that have been idle longest, for a consumer that reads. The claim is an ordinary one, so
-//! apply judges the idle times again. Invariant: a message whose record is gone is not claimed, and stays pending.
+//! Gives pending messages to another consumer: by id, by a scan, or by idle time.
+//! The last kind claims the messages that have been idle longest, for a consumer that reads. That claim is an ordinary
+//! one, so apply judges the idle times again. Invariant: it leaves a message whose record is gone pending.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use model::partition::PartitionMachine;
-use model::stream::{Cursor, CursorRef, Id, Position, Terms};
+use model::stream::{self, Change, Claimed, Command, Cursor, CursorRef, Id, Position, Reply, Terms};
 
-use crate::delivery::dispatch::stream_calls::Result;
+use super::ConsumerLeader;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::{ClaimRequest, ClaimTarget, Cursors, Handle, IdleClaim, IdleMessage, TakeRequest};
+use crate::delivery::proposals::Result;
+use crate::delivery::{ClaimRequest, ClaimTarget, IdleClaim, IdleMessage, TakeRequest};
 use crate::rpc::streams::{CallError, Outcome};
 
 /// A consumer that waits looks again after this time at the latest, since a claim may backdate a delivery.
@@ -46,24 +48,67 @@ impl Plan {
     }
 }
 
-impl Cursors {
-    pub(crate) async fn claim_idle_here(
+impl ConsumerLeader {
+    pub(super) async fn claim_here(&self, which: CursorRef, claim: ClaimRequest, token: u64) -> Result<Outcome> {
+        // A consumer that starts again relies on getting all that it owns.
+        if claim.terms.own_only {
+            self.log.confirm().await?;
+        }
+        let now_ms = self.log.wall_ms();
+        let (messages, next) = match &claim.of {
+            ClaimTarget::Ids(ids) => (self.owned(which, ids, claim.terms.force).await?, None),
+            ClaimTarget::Scan { .. } => {
+                self.log.named(which, |cursor, machine| scan(cursor, machine, &claim, token, now_ms))?
+            }
+        };
+
+        let ClaimRequest { consumer, terms, .. } = claim;
+        if messages.is_empty()
+            && self.log.named(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
+        {
+            self.activity.see(which, consumer, now_ms);
+            if !terms.own_only {
+                self.log.confirm_idle().await?;
+            }
+            return Ok(Outcome::Claimed(Claimed::default(), next));
+        }
+
+        let command = Command::Change(which, Change::Claim(stream::Claim { consumer, token, messages, terms }));
+        let Reply::Claimed(claimed) = self.log.proposals.run(command).await? else { return Err(CallError::Retry) };
+        self.log.note_letters(which);
+        Ok(Outcome::Claimed(claimed, next))
+    }
+
+    /// The positions of those ids that are pending; with `force` also of those that have a record.
+    async fn owned(&self, which: CursorRef, ids: &[Id], force: bool) -> Result<Vec<Position>> {
+        let mut positions = Vec::new();
+        for &id in ids {
+            match self.log.named(which, |cursor, _| cursor.owner(id).map(|owner| owner.offset))? {
+                Some(offset) => positions.push(Position { offset, id }),
+                None if force => positions.extend(self.stream.positions(&[id]).await?),
+                None => {}
+            }
+        }
+        Ok(positions)
+    }
+
+    pub(super) async fn claim_idle_here(
         &self,
-        handle: &Handle,
         which: CursorRef,
         take: TakeRequest,
         min_idle_ms: i64,
         token: u64,
     ) -> Result<Outcome> {
-        let now_ms = self.clock().wall_ms();
-        let plan = handle.named(which, |cursor, machine| Plan::of(cursor, machine, take.count, min_idle_ms, now_ms))?;
+        let now_ms = self.log.wall_ms();
+        let plan =
+            self.log.named(which, |cursor, machine| Plan::of(cursor, machine, take.count, min_idle_ms, now_ms))?;
         let of = ClaimTarget::Ids(plan.messages.keys().copied().collect());
         let claim = ClaimRequest { consumer: take.consumer, of, terms: Terms { min_idle_ms, ..Terms::default() } };
-        let Outcome::Claimed(claimed, _) = self.claim_here(handle, which, claim, token).await? else {
+        let Outcome::Claimed(claimed, _) = self.claim_here(which, claim, token).await? else {
             return Err(CallError::Retry);
         };
 
-        let mut messages: Vec<IdleMessage> = handle.named(which, |cursor, _| {
+        let mut messages: Vec<IdleMessage> = self.log.named(which, |cursor, _| {
             let describe = |position: Position| {
                 let planned = plan.messages.get(&position.id);
                 let counted = cursor.owner(position.id).map(|owner| owner.deliveries.saturating_sub(1));
@@ -79,4 +124,29 @@ impl Cursors {
         let wait_ms = if has_lost_race { 0 } else { plan.wait_ms.unsigned_abs() };
         Ok(Outcome::IdleClaimed(IdleClaim { messages, wait_ms }))
     }
+}
+
+/// The messages that a scanning claim would change, and the id at which the scan goes on.
+fn scan(
+    cursor: &Cursor,
+    machine: &PartitionMachine,
+    claim: &ClaimRequest,
+    token: u64,
+    now_ms: i64,
+) -> (Vec<Position>, Option<Id>) {
+    let ClaimTarget::Scan { from, count, looks } = claim.of else { return (Vec::new(), None) };
+    // A repeated claim gets the messages of its first attempt, so it must not move the scan past others.
+    let looks = if cursor.knows(token) { 0 } else { looks };
+    let only = claim.terms.own_only.then_some(claim.consumer.as_str());
+
+    let mut messages = Vec::new();
+    for (looked, (id, owner)) in cursor.owners(only, from).enumerate() {
+        if looked >= looks || messages.len() >= count.min(PAGE_MAX) {
+            return (messages, Some(id));
+        }
+        if owner.idle_ms(now_ms) >= claim.terms.min_idle_ms || !machine.stream().has(owner.offset, machine.extent()) {
+            messages.push(Position { offset: owner.offset, id });
+        }
+    }
+    (messages, None)
 }

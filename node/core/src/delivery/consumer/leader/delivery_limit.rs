@@ -6,18 +6,19 @@ use std::time::Duration;
 use model::partition::PartitionMachine;
 use model::stream::{Cursor, LeaseVerdict, Receipt};
 
-use crate::delivery::dispatch::stream_calls::Result;
+use super::ConsumerLeader;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::{Advisory, ConsumerEvent, Cursors, Handle, StreamHandle};
+use crate::delivery::proposals::Result;
+use crate::delivery::{Advisory, ConsumerEvent, StreamHandle};
 
-impl Cursors {
+impl ConsumerLeader {
     /// Returns when the next message may be spent.
-    pub(crate) async fn retire_spent(&self, handle: &Handle) -> Result<Duration> {
-        let listener = self.0.advisory_listener.lock().clone();
-        let now_ms = self.clock().wall_ms();
+    pub(crate) async fn retire_spent(&self) -> Result<Duration> {
+        let listener = self.advisory_listener.sender();
+        let now_ms = self.log.wall_ms();
         let mut pause = Duration::MAX;
         let mut retirements = Vec::new();
-        handle.machine(|machine| {
+        self.log.machine(|machine| {
             for (which, cursor) in machine.stream().cursors() {
                 let is_reported = cursor.share().is_none();
                 let limit = cursor.rules().delivery_limit.filter(|_| listener.is_some() || !is_reported);
@@ -33,12 +34,12 @@ impl Cursors {
         for (which, name, limit, receipts) in retirements {
             pause = Duration::ZERO;
             let Some((name, listener)) = name.zip(listener.as_ref()) else {
-                handle.settle(which, receipts).await?;
+                self.log.settle(which, receipts).await?;
                 continue;
             };
             let Ok(room) = listener.try_reserve() else { continue };
-            let offsets = handle.settle(which, receipts).await?;
-            let cursor = StreamHandle::of_queue(handle.queue.clone()).cursor(&name);
+            let offsets = self.log.settle(which, receipts).await?;
+            let cursor = StreamHandle::of_queue(self.log.queue.clone()).cursor(&name);
             room.send(Advisory { cursor, event: ConsumerEvent::Spent { offsets, delivery_limit: limit.into() } });
         }
         Ok(pause)

@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Cursor, CursorRef, Position, Reply, StreamRefusal};
+use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, Reply, StreamRefusal};
 
-use crate::delivery::dispatch::stream_calls::{Result, extent_of, seen};
+use super::ConsumerLeader;
 use crate::delivery::key_order::windows::{self as ordered, Windows};
 use crate::delivery::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::delivery::proposals::{Taken, Waiting};
-use crate::delivery::{Acquired, ByteLimit, Cursors, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest};
+use crate::delivery::proposals::{Result, Taken, Waiting};
+use crate::delivery::served_log::{extent_of, seen};
+use crate::delivery::{
+    Acquired, ByteLimit, Delivery, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest,
+};
 use crate::log::StoredBatch;
 use crate::rpc::streams::CallError;
 
@@ -65,10 +68,10 @@ impl Planned {
     }
 
     /// The messages of the portion that apply has given to this take.
-    fn acquired(&mut self, handle: &Handle) -> Result<Acquired> {
+    fn acquired(&mut self, log: &Handle) -> Result<Acquired> {
         let Portion { messages, batches } = std::mem::take(&mut self.portion);
         let Some((first, last)) = messages.first().zip(messages.last()) else { return Ok(Acquired::default()) };
-        handle.named(self.which, |cursor, _| {
+        log.named(self.which, |cursor, _| {
             let leased = cursor.leased_ranges(first.offset, last.offset + 1);
             Acquired::of(batches, leased.filter(|range| range.token == self.waiting.token))
         })
@@ -127,19 +130,18 @@ impl Unread {
     }
 }
 
-impl Cursors {
+impl ConsumerLeader {
     /// The next `count` due and unread offsets, and those of their records that can be handed out.
     async fn read_unread(
         &self,
-        handle: &Handle,
         windows: &mut Windows,
         which: CursorRef,
         count: usize,
         accepted: &[i64],
         credit: usize,
     ) -> Result<(Unread, Fetched)> {
-        let now_ms = self.clock().wall_ms();
-        let (unread, due, progress, filter) = handle.named(which, |cursor, machine| {
+        let now_ms = self.log.wall_ms();
+        let (unread, due, progress, filter) = self.log.named(which, |cursor, machine| {
             if cursor.pause_at(now_ms).is_some() {
                 return (Unread::default(), BTreeSet::new(), cursor.progress(), Vec::new());
             }
@@ -159,9 +161,9 @@ impl Cursors {
             unread.offsets.dedup();
             (unread, due, cursor.progress(), cursor.filter().to_vec())
         })?;
-        let mut fetched = self.entries(&handle.local, &unread.offsets, PAGE_BYTES).await?;
+        let mut fetched = self.log.entries(&unread.offsets, PAGE_BYTES).await?;
         // A pending message has passed the filter of its time.
-        let passes = |entry: &StreamEntry| handle.passes(&filter, entry) || due.contains(&entry.position.offset);
+        let passes = |entry: &StreamEntry| self.filters.passes(&filter, entry) || due.contains(&entry.position.offset);
         fetched.entries.retain(|entry| !progress.passes_over(entry.position) && passes(entry));
         Ok((unread, fetched))
     }
@@ -170,23 +172,22 @@ impl Cursors {
     /// ascending offsets `accepted` before its takes.
     pub(crate) async fn plan(
         &self,
-        handle: &Handle,
         windows: &mut Windows,
         which: CursorRef,
         mut takes: Vec<Waiting>,
         accepted: &[i64],
     ) -> Result<Vec<Planned>> {
         let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
-        let seen = handle.machine(seen)?;
-        self.read_ahead(handle, windows, which, count).await?;
-        let credit = handle.named(which, |cursor, _| cursor.credit_after(accepted))?;
-        let is_dealt = self.share_out(handle, windows, which, &mut takes, accepted, credit)?;
+        let seen = self.log.machine(seen)?;
+        windows.read_ahead(&self.log, which, count).await?;
+        let credit = self.log.named(which, |cursor, _| cursor.credit_after(accepted))?;
+        let is_dealt = self.share_out(windows, which, &mut takes, accepted, credit)?;
         // One message beyond the shares shows whether more are left.
         let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
-        let (mut unread, mut fetched) = self.read_unread(handle, windows, which, count, accepted, credit).await?;
+        let (mut unread, mut fetched) = self.read_unread(windows, which, count, accepted, credit).await?;
         // Compaction or a transaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
-            (unread, fetched) = self.read_unread(handle, windows, which, PAGE_MAX, accepted, credit).await?;
+            (unread, fetched) = self.read_unread(windows, which, PAGE_MAX, accepted, credit).await?;
         }
 
         let read = unread.offsets.iter().take_while(|offset| fetched.stopped_at.is_none_or(|stop| **offset < stop));
@@ -196,7 +197,7 @@ impl Cursors {
 
         // A skipped message may free its key.
         let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
-        let sizes = handle.delivery_sizes(which, &takes, &fetched.entries)?;
+        let sizes = self.delivery_sizes(which, &takes, &fetched.entries)?;
         let mut left = VecDeque::from(fetched.entries);
         let mut planned = Vec::new();
         for waiting in takes {
@@ -204,24 +205,24 @@ impl Cursors {
             if entries.is_empty()
                 && waiting.share > 0
                 && !left.is_empty()
-                && !handle.named(which, |cursor, _| cursor.knows(waiting.token))?
+                && !self.log.named(which, |cursor, _| cursor.knows(waiting.token))?
             {
                 let _gone = waiting.responder.send(Err(PullError::TooLarge.into()));
                 continue;
             }
             if !is_dealt {
-                handle.note_undealt(which, &waiting, entries.len());
+                self.note_undealt(which, &waiting, entries.len());
             }
             let is_known =
                 |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
             let is_idle =
-                entries.is_empty() && skipped.is_empty() && handle.named(which, |cursor, _| is_known(cursor))?;
+                entries.is_empty() && skipped.is_empty() && self.log.named(which, |cursor, _| is_known(cursor))?;
 
             let skipped = joined(std::mem::take(&mut skipped));
             let has_more = waiting.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
             let one = Planned { which, waiting, entries, portion: Portion::default(), skipped, seen, has_more };
             if is_idle {
-                handle.see(which, one.waiting.take.consumer.clone(), self.clock().wall_ms());
+                self.activity.see(which, one.waiting.take.consumer.clone(), self.log.wall_ms());
                 one.answer_idle();
             } else {
                 planned.push(one);
@@ -230,13 +231,34 @@ impl Cursors {
         Ok(planned)
     }
 
-    pub(crate) async fn answer(
+    /// By offset, and without the names of the stream and the cursor. Empty unless a take has a strict limit.
+    fn delivery_sizes(
         &self,
-        handle: &Handle,
-        mut planned: Planned,
-        reply: std::result::Result<Reply, StreamRefusal>,
-    ) {
-        handle.note_room(planned.which, &reply);
+        which: CursorRef,
+        takes: &[Waiting],
+        entries: &[StreamEntry],
+    ) -> Result<BTreeMap<i64, usize>> {
+        if !takes.iter().any(|waiting| waiting.fit.is_some_and(|fit| fit.is_strict)) {
+            return Ok(BTreeMap::new());
+        }
+        self.log.named(which, |cursor, machine| {
+            let is_headers_only = cursor.leases().is_some_and(Leases::is_headers_only);
+            let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.stable_extent());
+            let mut sizes = BTreeMap::new();
+            for (entry, sequence) in entries.iter().zip(cursor.delivered().sequence + 1..) {
+                let offset = entry.position.offset;
+                let earlier = cursor.leased(offset).map(|(_, owner)| owner.deliveries);
+                unread = unread.saturating_sub(u64::from(earlier.is_none()));
+
+                let delivery = Delivery { count: earlier.unwrap_or(0) + 1, sequence };
+                sizes.insert(offset, self.log.delivery_size(entry, delivery, unread, is_headers_only));
+            }
+            sizes
+        })
+    }
+
+    pub(crate) async fn answer(&self, mut planned: Planned, reply: std::result::Result<Reply, StreamRefusal>) {
+        self.note_room(planned.which, &reply);
         let entries = match reply {
             Ok(Reply::Claimed(_)) if !planned.portion.messages.is_empty() => Ok(Vec::new()),
             Ok(Reply::Claimed(taken))
@@ -247,13 +269,13 @@ impl Cursors {
             // A repeated take gets the messages of its first attempt, which fitted into one page.
             Ok(Reply::Claimed(taken)) => {
                 let offsets: Vec<i64> = taken.messages.iter().map(|message| message.offset).collect();
-                self.entries(&handle.local, &offsets, usize::MAX).await.map(|fetched| fetched.entries)
+                self.log.entries(&offsets, usize::MAX).await.map(|fetched| fetched.entries)
             }
             Ok(Reply::Changed(_) | Reply::Deleted(_)) => Err(CallError::Retry),
             Err(refusal) => Err(refusal.into()),
         };
-        let taken =
-            entries.and_then(|entries| Ok(Taken { page: planned.page(entries), acquired: planned.acquired(handle)? }));
+        let taken = entries
+            .and_then(|entries| Ok(Taken { page: planned.page(entries), acquired: planned.acquired(&self.log)? }));
         let _gone = planned.waiting.responder.send(taken);
     }
 }

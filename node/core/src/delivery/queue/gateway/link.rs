@@ -24,7 +24,7 @@ pub use self::subscription::Subscription;
 use self::subscription::pump;
 use super::LEADER_TIMEOUT;
 use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, bytes_of};
-use crate::delivery::Cursors;
+use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::answers::MAYBE_APPENDED;
 use crate::delivery::queue::standing;
 use crate::delivery::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
@@ -44,7 +44,7 @@ const SETTLES_MAX: usize = 16;
 type Answer = Result<(Response, Vec<Bytes>), Failure>;
 
 pub(crate) struct Link {
-    cursors: Cursors,
+    context: DeliveryContext,
     queue: Arc<Queue>,
     session: u64,
     state: Mutex<State>,
@@ -98,9 +98,9 @@ impl InFlight {
 
 impl Link {
     /// The caller must spawn [`Link::run`].
-    pub(super) fn new(cursors: Cursors, queue: Arc<Queue>, session: u64) -> Arc<Self> {
+    pub(super) fn new(context: DeliveryContext, queue: Arc<Queue>, session: u64) -> Arc<Self> {
         Arc::new(Self {
-            cursors,
+            context,
             queue,
             session,
             state: Mutex::default(),
@@ -122,7 +122,7 @@ impl Link {
     ) -> Result<oneshot::Receiver<Published>, PublishError> {
         let (responder, outcome) = oneshot::channel();
         let waiting = Waiting { message, id, since: Instant::now(), responder, doubt: None, floor: None };
-        self.change(|state| state.publish(waiting, self.cursors.config().limits.request_memory_bytes)).map(|()| outcome)
+        self.change(|state| state.publish(waiting, self.context.config().limits.request_memory_bytes)).map(|()| outcome)
     }
 
     pub(super) fn join(
@@ -135,7 +135,7 @@ impl Link {
         let (consumer, unread) = self.change(|state| {
             if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
         })?;
-        self.cursors.work("consumer events", pump(taken, events, unread, Arc::downgrade(self), consumer));
+        self.context.work("consumer events", pump(taken, events, unread, Arc::downgrade(self), consumer));
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 
@@ -270,7 +270,7 @@ impl Link {
         if now < in_flight.again_at {
             return Some(in_flight.again_at);
         }
-        let leadership = self.cursors.router.leader(self.queue.partition_group);
+        let leadership = self.context.router.leader(self.queue.partition_group);
         let Some(leader) = leadership.node.filter(|_| state.may_follow(leadership.term)) else {
             in_flight.wait();
             return Some(in_flight.again_at);
@@ -318,11 +318,11 @@ impl Link {
 
     /// The boot id of the leader's process, if its heartbeats arrive.
     fn boot_of(&self, leader: NodeId) -> Option<u64> {
-        self.cursors.router.hears(leader)
+        self.context.router.hears(leader)
     }
 
     fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, Answer> {
-        self.cursors.send_request(to, self.queue.partition_group, request, parts)
+        self.context.send_request(to, self.queue.partition_group, request, parts)
     }
 
     /// Reports changed consumers; all consumers if the leader is new or `REMIND` has passed.
@@ -378,7 +378,7 @@ impl Link {
         in_flight.linger.proposed(bytes_of(&waiting));
 
         let has_ids = waiting.iter().any(|waiting| waiting.id.is_some());
-        if has_ids && let Some(local) = self.cursors.router.local(self.queue.partition_group) {
+        if has_ids && let Some(local) = self.context.router.local(self.queue.partition_group) {
             let committed = local.raft().partition(|machine| machine.high_watermark());
             in_flight.floor = in_flight.floor.max(committed.unwrap_or(0));
         }
@@ -409,7 +409,7 @@ impl Link {
                 in_flight.linger.decided(bytes_of(&waiting), took, state.publish_bytes(), now);
 
                 // A dead leader is detected by this time, so a leader that still leads then is alive.
-                let until = now + self.cursors.config().raft.node_dead_after * 2;
+                let until = now + self.context.config().raft.node_dead_after * 2;
                 let again = published(waiting, answer, &mut in_flight.floor, |why| Doubt { term, until, why });
                 if again.is_empty() {
                     in_flight.pauses.reset();

@@ -8,7 +8,7 @@ use model::limits::{KEY_READ_MAX, KEY_WINDOW_MIN};
 use tokio::time::sleep;
 
 use super::{AGAIN, Leader, Now};
-use crate::delivery::key_order::Share;
+use crate::delivery::key_order::budget::Share;
 use crate::delivery::records::Visible;
 
 /// How often a window that the node's budget keeps small looks at the budget again.
@@ -51,11 +51,7 @@ impl Leader {
         if self.deliveries.dispatch().keys().is_none() || self.holds_back() {
             return false;
         }
-        let share = || LookAhead {
-            share: self.cursors.key_share(&self.handle, None),
-            budget: Budget::default(),
-            reading: None,
-        };
+        let share = || LookAhead { share: self.handle.key_share(None), budget: Budget::default(), reading: None };
         let ahead = self.background.ahead.get_or_insert_with(share);
         let dispatch = self.deliveries.dispatch();
         let wanted = self.handle.cursor(|cursor| {
@@ -75,10 +71,9 @@ impl Leader {
         ahead.budget.note(keys.size(), ahead.share.count(keys.size() + coming));
         keys.allow(ahead.budget.spare);
         if let Some((wanted, by)) = wanted.and_then(|wanted| Some((wanted, self.handle.queue.spec.ordered_by()?))) {
-            let cursors = self.cursors.clone();
             let handle = self.handle.clone();
             ahead.reading = Some(Box::pin(async move {
-                let read = cursors.read_keys(Visible::Committed, &handle, &by, wanted).await.ok();
+                let read = handle.read_keys(Visible::Committed, &by, wanted).await.ok();
                 if read.is_none() {
                     sleep(AGAIN).await;
                 }

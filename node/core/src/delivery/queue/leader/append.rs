@@ -18,7 +18,6 @@ use super::recent::Recent;
 use super::shown::Length;
 use super::{Command, Handle, recent};
 use crate::base::Error;
-use crate::delivery::Cursors;
 use crate::delivery::queue::answers::MAYBE_APPENDED;
 use crate::message::body_sizes;
 use crate::router::{Committed, Refused};
@@ -158,13 +157,10 @@ impl Handle {
             transaction: None,
         }
     }
-}
 
-impl Cursors {
     /// Appends messages to the queue that is led here. `floors` has one for each message, or is empty.
     pub(crate) fn publish_here(
-        &self,
-        handle: Arc<Handle>,
+        self: Arc<Self>,
         options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
         floors: Vec<Option<i64>>,
         batches: Vec<Bytes>,
@@ -174,13 +170,12 @@ impl Cursors {
             let floor = floors.next().flatten();
             Arrival { options, batch, letter: None, id, floor }
         });
-        self.append_all(handle, arrivals.collect())
+        self.append_all(arrivals.collect())
     }
 
     /// Appends dead letters of other queues. A source keeps those that are refused, and sends them again.
     pub(crate) fn take_letters(
-        &self,
-        handle: Arc<Handle>,
+        self: Arc<Self>,
         letters: &[DeadLetter],
         batches: Vec<Bytes>,
     ) -> BoxFuture<'static, Vec<Appended>> {
@@ -188,37 +183,37 @@ impl Cursors {
             let DeadLetter { source, number, lowest, options } = *letter;
             Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }), id: None, floor: None }
         });
-        self.append_all(handle, arrivals.collect())
+        self.append_all(arrivals.collect())
     }
 
-    fn append_all(&self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
-        if let Some(max) = handle.refuses_beyond() {
-            return Box::pin(self.clone().append_within(handle, arrivals, max));
+    fn append_all(self: Arc<Self>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
+        if let Some(max) = self.refuses_beyond() {
+            return Box::pin(self.append_within(arrivals, max));
         }
 
-        let taken = self.queue_some(&handle, &mut arrivals, None);
+        let taken = self.queue_some(&mut arrivals, None);
         Box::pin(async move {
-            let outcomes = committed(&handle, taken).await;
+            let outcomes = committed(&self, taken).await;
             // The count waits for a turn with these messages, so the publisher's next command sees the limit kept.
-            if Length::max_of(&handle.rules()).is_some() {
-                handle.of_queue.ask(Command::Recount).await;
+            if Length::max_of(&self.rules()).is_some() {
+                self.of_queue.ask(Command::Recount).await;
             }
             outcomes
         })
     }
 
     /// Appends in rounds: what surely fits, then what fits once consumers have had their turn.
-    async fn append_within(self, handle: Arc<Handle>, mut arrivals: VecDeque<Arrival>, max: Length) -> Vec<Appended> {
-        let _alone = handle.of_queue.admitting.lock().await;
+    async fn append_within(self: Arc<Self>, mut arrivals: VecDeque<Arrival>, max: Length) -> Vec<Appended> {
+        let _alone = self.of_queue.admitting.lock().await;
         let count = arrivals.len();
         let mut outcomes = Vec::with_capacity(count);
         while !arrivals.is_empty()
             && !outcomes.contains(&Err(Unpublished::NotHere))
             && !outcomes.contains(&Err(MAYBE_APPENDED))
-            && let Some(length) = handle.of_queue.length().await
+            && let Some(length) = self.of_queue.length().await
         {
-            let taken = self.queue_some(&handle, &mut arrivals, Some(Room { length, max, is_upper_bound: false }));
-            outcomes.extend(committed(&handle, taken).await);
+            let taken = self.queue_some(&mut arrivals, Some(Room { length, max, is_upper_bound: false }));
+            outcomes.extend(committed(&self, taken).await);
         }
 
         outcomes.resize(count, Err(Unpublished::NotHere));
@@ -226,41 +221,36 @@ impl Cursors {
     }
 
     /// Queues or refuses the arrivals, up to the first whose fate depends on those before it.
-    fn queue_some(
-        &self,
-        handle: &Handle,
-        arrivals: &mut VecDeque<Arrival>,
-        mut room: Option<Room>,
-    ) -> Vec<Result<Taken, Unpublished>> {
-        let now = self.clock.now();
-        let of_strings = handle.resent_strings(arrivals);
+    fn queue_some(&self, arrivals: &mut VecDeque<Arrival>, mut room: Option<Room>) -> Vec<Result<Taken, Unpublished>> {
+        let now = self.context.clock.now();
+        let of_strings = self.resent_strings(arrivals);
         let is_strings = of_strings.is_some();
-        let appended = of_strings.unwrap_or_else(|| handle.of_queue.recent());
-        let is_crowded = handle.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
+        let appended = of_strings.unwrap_or_else(|| self.of_queue.recent());
+        let is_crowded = self.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
         let mut failed: Option<Unpublished> = None;
         // With a wrong clock, the first copy of a resent record may be among those that looked too old to read.
         if appended.is_partial() && arrivals.iter().any(|arrival| arrival.id.is_some()) {
-            handle.of_queue.read_tail();
+            self.of_queue.read_tail();
             failed = Some(Unpublished::NotHere);
         }
-        let has_own_ids = self.image.borrow().allows(&handle.queue, LogOperation::GovernTopic);
-        if has_own_ids && self.awaits_upgrade(handle) {
-            handle.of_named.needs_maintenance.notify_one();
+        let has_own_ids = self.context.image.borrow().allows(&self.queue, LogOperation::GovernTopic);
+        if has_own_ids && self.awaits_upgrade() {
+            self.needs_maintenance.notify_one();
             failed = Some(Unpublished::NotHere);
         }
 
         while let Some(arrival) = arrivals.pop_front() {
             let is_judged_anew = planted::is(Bug::ResendJudgedAnew) && matches!(arrival.id, Some(WantedId::NextIf(_)));
             let resent = appended.find(&arrival.batch).filter(|_| !is_judged_anew);
-            if resent.is_some() || handle.knows(&arrival, now.earliest_ms) {
+            if resent.is_some() || self.knows(&arrival, now.earliest_ms) {
                 outcomes.push(Ok(Taken::Known(resent)));
                 continue;
             }
 
             // Apply recognises a record with a key, within its window. Any other resend fails rather than risk a second
             // copy.
-            let mut note = handle.note(&arrival, now.latest_ms);
+            let mut note = self.note(&arrival, now.latest_ms);
             let is_left_to_apply = note.once.is_some() && !is_strings;
             if failed.is_none() && !is_left_to_apply && arrival.floor.is_some_and(|floor| !appended.covers(floor)) {
                 outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
@@ -277,11 +267,11 @@ impl Cursors {
             if surplus {
                 note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };
             }
-            let is_full = (surplus && !handle.dead_letters_overflow(&options)) || (is_crowded && note.needs_room());
+            let is_full = (surplus && !self.dead_letters_overflow(&options)) || (is_crowded && note.needs_room());
             let taken = match &failed {
                 Some(error) => Err(error.clone()),
                 None if is_full => Err(Unpublished::Full),
-                None => self.queue_up(handle, batch, note),
+                None => self.queue_up(batch, note),
             };
             // What follows a message that will be sent again must not overtake it.
             failed = taken.as_ref().err().filter(|error| **error != Unpublished::Full || letter.is_some()).cloned();
@@ -290,8 +280,8 @@ impl Cursors {
         outcomes
     }
 
-    fn queue_up(&self, handle: &Handle, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
-        if !handle.is_open() {
+    fn queue_up(&self, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
+        if !self.is_open() {
             return Err(Unpublished::NotHere);
         }
 
@@ -299,7 +289,7 @@ impl Cursors {
         let surplus = note.surplus;
         let marked = recent::is_marked(&batch);
         let note = (note != MessageMeta::default()).then_some(note);
-        match self.0.log.enqueue(&handle.local, vec![batch], note) {
+        match self.context.log().enqueue(&self.local, vec![batch], note) {
             Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
             Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
             Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),

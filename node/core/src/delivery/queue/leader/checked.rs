@@ -13,7 +13,6 @@ use storage::codec;
 use tokio::time::sleep;
 
 use super::{AGAIN, CURSOR, Handle, Leader, TURN_MAX, pending};
-use crate::delivery::Cursors;
 use crate::delivery::records::Visible;
 
 /// Bytes of committed batches that one check reads, unless one batch has more.
@@ -94,7 +93,7 @@ impl Leader {
             let ends = LogEnds { last_stable, markers: machine.markers_end(), aborted: machine.aborted_end() };
             let offsets = checked.advance(cursor, ends);
             if !offsets.is_empty() {
-                checked.checking = Some(Box::pin(check(self.cursors.clone(), self.handle.clone(), offsets)));
+                checked.checking = Some(Box::pin(check(self.handle.clone(), offsets)));
             }
         }
         self.deliveries.dispatch().end_at(checked.upto);
@@ -102,8 +101,8 @@ impl Leader {
 }
 
 /// Checks the first of these ascending offsets, and as many more as one read holds. Returns the offset after them.
-async fn check(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> i64 {
-    if let Some(upto) = settle_missing(&cursors, &handle, &offsets).await {
+async fn check(handle: Arc<Handle>, offsets: Vec<i64>) -> i64 {
+    if let Some(upto) = settle_missing(&handle, &offsets).await {
         return upto.min(offsets[offsets.len() - 1] + 1);
     }
     sleep(AGAIN).await;
@@ -111,13 +110,14 @@ async fn check(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> i64 
 }
 
 /// Returns the first offset that was not read, once the missing ones before it are settled.
-async fn settle_missing(cursors: &Cursors, handle: &Handle, offsets: &[i64]) -> Option<i64> {
-    let located = cursors.stored_batches(Visible::Committed, &handle.local, offsets, READ_BYTES).await.ok()?;
+async fn settle_missing(handle: &Handle, offsets: &[i64]) -> Option<i64> {
+    let located =
+        handle.context.records().stored_batches(Visible::Committed, &handle.local, offsets, READ_BYTES).await.ok()?;
     if !located.missing.is_empty() {
         let ranges = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
         let command = Command::Settle(vec![Settlement { verdict: Verdict::Accept, ranges }]);
         let body = codec::encode(&Batch(vec![CursorCommand::Run { cursor: CURSOR, command }]));
-        let payload = Payload::command(Tag::CursorBatch, cursors.clock().now().earliest_ms, body);
+        let payload = Payload::command(Tag::CursorBatch, handle.context.clock().now().earliest_ms, body);
         pending::commit(handle.local.raft().clone(), payload).await.ok()?;
     }
     Some(located.upto)

@@ -123,7 +123,7 @@ impl Leader {
         };
 
         let outcome = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, synced, phase, deadline));
-        self.deliveries.set_boot(from, self.cursors.router.hears(from));
+        self.deliveries.set_boot(from, self.handle.context.router.hears(from));
         let Some(Ok(refused)) = outcome else { return Response::NotHere };
 
         if synced.all {

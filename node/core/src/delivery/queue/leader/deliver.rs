@@ -57,9 +57,9 @@ impl Leader {
         let deadline = self.deadline(now);
         self.deliveries.renew(deadline);
 
-        let router = &self.cursors.router;
+        let router = &self.handle.context.router;
         // In a disk alarm, an acknowledgement may wait behind a blocked publish.
-        let is_slow = router.tick().is_some() || !self.cursors.disk_alarms().is_empty();
+        let is_slow = router.tick().is_some() || !self.handle.context.disk_alarms().is_empty();
         for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !is_slow && router.is_alive(node)) {
             self.pending.settle(offset, Verdict::Release { counted, delay_ms: None });
         }
@@ -91,7 +91,7 @@ impl Leader {
     /// the queue reaches `QUEUE_HELD_MAX`.
     fn watch_held(&mut self) {
         let held = self.deliveries.dispatch().in_flight();
-        if self.cursors.image().has_level3() {
+        if self.handle.context.image().has_level3() {
             self.deliveries.dispatch().allow_beyond_share();
         }
         if held >= QUEUE_HELD_MAX && self.timers.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {

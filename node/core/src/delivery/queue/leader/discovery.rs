@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use crate::delivery::Cursors;
+use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::answers::GatewayState;
 use crate::router::{Liveness, Router};
 
@@ -34,16 +34,16 @@ impl ConsumerDiscovery {
     }
 
     /// Asks all nodes that may be alive, including those not heard from since this node started.
-    pub(super) fn start(cursors: &Cursors, group: GroupId) -> Self {
-        let image = cursors.image();
-        let router = &cursors.router;
+    pub(super) fn start(context: &DeliveryContext, group: GroupId) -> Self {
+        let image = context.image();
+        let router = &context.router;
         let may_live = |node: &NodeId| !matches!(router.liveness(*node), Liveness::Missing | Liveness::Ended);
         let asked = image.nodes.keys().copied().filter(may_live);
         let silent: BTreeMap<NodeId, _> = asked.map(|node| (node, router.heard_last(node))).collect();
 
         let answers = FuturesUnordered::new();
         for &node in silent.keys() {
-            let state = cursors.ask_gateway(node, group);
+            let state = context.ask_gateway(node, group);
             answers.push(state.map(move |state| (state == Some(GatewayState::Idle)).then_some(node)).boxed());
         }
         Self { until: Instant::now() + GRACE, silent, answers }

@@ -38,7 +38,7 @@ impl Leader {
         }
         self.handle.cursor(|cursor| {
             let sizes = self.counting.sizes.get_or_insert_with(|| Sizes::new(cursor));
-            sizes.measure(&self.cursors, &self.handle, cursor);
+            sizes.measure(&self.handle, cursor);
         });
     }
 
@@ -87,7 +87,7 @@ impl Leader {
             let awaits_sizes = self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
             let is_measured = !awaits_sizes && !self.background.checked.is_about_to_reach(end);
             let may_count = is_measured
-                && !self.discovery.awaits_living(&self.cursors.router)
+                && !self.discovery.awaits_living(&self.handle.context.router)
                 && (!matches!(question, Question::Renew(_)) || self.renew());
             match question {
                 Question::Count(responder) | Question::Renew(responder) if may_count => {

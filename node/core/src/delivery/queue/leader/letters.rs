@@ -6,7 +6,7 @@ use model::cursor::CursorCommand;
 use tokio::time::Instant;
 
 use super::{CURSOR, Leader, TURN_MAX};
-use crate::delivery::dead_letters::{OfQueue, Round};
+use crate::delivery::dead_letters::{self, OfQueue, Round};
 
 /// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
 /// arrive first.
@@ -21,12 +21,12 @@ impl Leader {
 
     pub(super) fn send_letters(&mut self) {
         if self.timers.letters_at <= Instant::now() && self.may_send_letters() {
-            let cursors = self.cursors.clone();
-            let topology = self.topology.clone();
+            let gateway = self.services.gateway.clone();
+            let topology = self.services.topology.clone();
             let handle = self.handle.clone();
             self.background.letters = Some(Box::pin(async move {
-                let outbox = OfQueue { cursors: &cursors, handle: &handle, topology: &*topology, is_current: false };
-                cursors.round(&handle, outbox).await
+                let outbox = OfQueue { gateway: &gateway, handle: &handle, topology: &*topology, is_current: false };
+                dead_letters::round(&handle, outbox).await
             }));
         }
     }
@@ -51,7 +51,7 @@ impl Leader {
         }
         self.timers.sources_checked = Instant::now();
 
-        let image = self.cursors.image();
+        let image = self.handle.context.image();
         let raft = self.handle.local.raft();
         let sources = raft.partition(|machine| Vec::from_iter(machine.inbox().sources().map(|(source, _)| source)));
         let mut gone = Vec::new();

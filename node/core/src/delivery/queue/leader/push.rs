@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::Handle;
 use super::deliveries::{Outgoing, Push};
-use crate::delivery::Cursors;
 use crate::delivery::queue::answers::GatewayState;
 use crate::rpc::queues::{Attachment, Item, Request, Response};
 
@@ -56,11 +55,11 @@ pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
 }
 
 /// Reads the records of a push, and sends it.
-pub(super) async fn run(cursors: Cursors, handle: Arc<Handle>, push: Push) -> Pushed {
+pub(super) async fn run(handle: Arc<Handle>, push: Push) -> Pushed {
     let Push { to, attachment, number, items } = push;
     let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
     offsets.sort_unstable();
-    let found = match cursors.records(&handle.local, &offsets, PUSH_BYTES).await {
+    let found = match handle.context.records().records(&handle.local, &offsets, PUSH_BYTES).await {
         Ok(found) => found,
         Err(error) => {
             tracing::debug!(group = handle.local.group().0, %error, "failed to read messages for delivery; retrying");
@@ -86,19 +85,21 @@ pub(super) async fn run(cursors: Cursors, handle: Arc<Handle>, push: Push) -> Pu
     handle.local.traffic().note_fetched(&parts, sent.len());
     let missing = found.missing;
     let request = Request::Deliver { attachment, push: number, items: sent };
-    again(cursors, handle, Sent { to, request, parts, missing, left }).await
+    again(handle, Sent { to, request, parts, missing, left }).await
 }
 
 /// Makes one attempt to send a prepared push.
-pub(super) async fn again(cursors: Cursors, handle: Arc<Handle>, sent: Sent) -> Pushed {
+pub(super) async fn again(handle: Arc<Handle>, sent: Sent) -> Pushed {
     let Request::Deliver { attachment, .. } = sent.request else { unreachable!("a push delivers") };
     let to = sent.to;
-    let answer = cursors.send_request(to, handle.local.group(), sent.request.clone(), sent.parts.clone()).await;
+    let answer = handle.context.send_request(to, handle.local.group(), sent.request.clone(), sent.parts.clone()).await;
     let outcome = match answer {
         Ok((Response::Done, _)) => Outcome::Taken,
         // A gateway that is not idle attaches again soon and may bring settlements, so it keeps its messages until it
         // does or dies.
-        Ok(_) if cursors.ask_gateway(to, handle.local.group()).await == Some(GatewayState::Idle) => Outcome::Stale,
+        Ok(_) if handle.context.ask_gateway(to, handle.local.group()).await == Some(GatewayState::Idle) => {
+            Outcome::Stale
+        }
         answer => {
             sleep(if answer.is_ok() { REATTACH } else { AGAIN }).await;
             let outcome = Outcome::Lost(Box::new(sent));

@@ -13,7 +13,7 @@ use model::record::BatchFacts;
 use model::stream::Position;
 use tokio::time::Instant;
 
-use crate::delivery::Cursors;
+use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::gateway::LEADER_TIMEOUT;
 use crate::delivery::records::Visible;
 use crate::router::LocalPartition;
@@ -95,13 +95,19 @@ impl Recent {
     }
 
     /// Reads on, newest first, until a whole read is older than `oldest_ms`.
-    pub(super) async fn read_back(mut self, cursors: Cursors, local: Arc<LocalPartition>, oldest_ms: i64) -> Self {
+    pub(super) async fn read_back(
+        mut self,
+        context: DeliveryContext,
+        local: Arc<LocalPartition>,
+        oldest_ms: i64,
+    ) -> Self {
         while let Some(Range { start: mut next, end }) = self.next_read() {
             let mut newest = i64::MIN;
             while next < end {
                 let offsets: Vec<i64> = (next..end).collect();
                 // A message may lie behind an open transaction, and a marker is no deleted record.
-                let Ok(found) = cursors.records_among(Visible::All, &local, &offsets, READ_BYTES).await else {
+                let Ok(found) = context.records().records_among(Visible::All, &local, &offsets, READ_BYTES).await
+                else {
                     return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
                 };
                 if let Some(deleted) = found.missing.last() {
@@ -133,9 +139,9 @@ pub(crate) fn is_marked(batch: &[u8]) -> bool {
 }
 
 /// Reads the part of the log's tail that is young enough to be resent, by this node's clock.
-pub(crate) async fn read(cursors: Cursors, local: Arc<LocalPartition>) -> Recent {
+pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> Recent {
     let patience_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
-    let oldest_ms = cursors.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
+    let oldest_ms = context.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
     let tail = local.raft().partition(|machine| {
         let end = machine.high_watermark();
         (machine.log_start().max(end - RECORDS_MAX)..end, machine.max_timestamp().0 >= oldest_ms)
@@ -144,7 +150,7 @@ pub(crate) async fn read(cursors: Cursors, local: Arc<LocalPartition>) -> Recent
 
     let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
     let recent = Recent { marks: BTreeMap::new(), until, known_from: unread.start, unread };
-    if has_young { recent.read_back(cursors, local, oldest_ms).await } else { recent }
+    if has_young { recent.read_back(context, local, oldest_ms).await } else { recent }
 }
 
 /// Waits for the read of the log's tail. Stays pending if no read is in flight.

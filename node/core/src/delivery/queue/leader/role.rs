@@ -12,8 +12,7 @@ use super::deliveries::Deliveries;
 use super::discovery::ConsumerDiscovery;
 use super::length::Counting;
 use super::pending::PendingCommit;
-use super::{AGAIN, Background, Handle, Leader, cursor_config, recent};
-use crate::delivery::Cursors;
+use super::{AGAIN, Background, Handle, Leader, LeadershipHooks, cursor_config, recent};
 
 impl Leader {
     /// Takes over once this node leads and knows all committed entries.
@@ -50,7 +49,7 @@ impl Leader {
                 None => {
                     self.discovery.prolong();
                     self.handle.open.store(true, Ordering::Release);
-                    self.handle.of_named.needs_maintenance.notify_one();
+                    self.handle.needs_maintenance.notify_one();
                 }
                 Some(config) => self.pending.open(config),
             }
@@ -73,15 +72,15 @@ impl Leader {
         self.timers.led = now;
         self.timers.used = now;
 
-        let cursors = self.cursors.clone();
+        let hooks = self.services.hooks.clone();
         let handle = self.handle.clone();
         self.background.recent = Some(Box::pin(async move {
-            begin_stream(&cursors, &handle).await;
-            recent::read(cursors, handle.local.clone()).await
+            begin_stream(&*hooks, &handle).await;
+            recent::read(handle.context.clone(), handle.local.clone()).await
         }));
         // The first leader opens the cursor, so a queue without one has had no consumers.
         self.discovery = if self.handle.cursor(|_| ()).is_some() && !self.handle.queue.is_stream() {
-            ConsumerDiscovery::start(&self.cursors, self.handle.local.group())
+            ConsumerDiscovery::start(&self.handle.context, self.handle.local.group())
         } else {
             ConsumerDiscovery::over()
         };
@@ -91,7 +90,8 @@ impl Leader {
     pub(super) fn read_tail(&mut self) {
         let known = self.handle.of_queue.recent();
         if known.is_partial() && self.background.recent.is_none() {
-            let rest = Arc::unwrap_or_clone(known).read_back(self.cursors.clone(), self.handle.local.clone(), i64::MIN);
+            let rest =
+                Arc::unwrap_or_clone(known).read_back(self.handle.context.clone(), self.handle.local.clone(), i64::MIN);
             self.background.recent = Some(Box::pin(rest));
         }
     }
@@ -120,7 +120,7 @@ impl Leader {
     /// Closes the queue, refuses all waiting callers and drops the work in flight.
     pub(super) fn step_down(&mut self) {
         self.handle.open.store(false, Ordering::Release);
-        self.handle.of_named.cache().reset();
+        self.services.hooks.reset_caches();
         std::mem::take(&mut self.pending).dismiss();
         if let Some(in_flight) = self.in_flight.take() {
             in_flight.refuse();
@@ -140,13 +140,13 @@ impl Leader {
 }
 
 /// The first leader of a stream with its own topic makes the log give ids by time, and obey the stream's rules.
-async fn begin_stream(cursors: &Cursors, handle: &Handle) {
-    while cursors.give_rules(handle).await.is_err() {
+async fn begin_stream(hooks: &dyn LeadershipHooks, handle: &Handle) {
+    while hooks.give_rules().await.is_err() {
         sleep(AGAIN).await;
     }
     let has_begun = || handle.local.raft().partition(|machine| machine.stream().has_head()) == Some(true);
-    let has_own_ids = cursors.image().allows(&handle.queue, LogOperation::GovernTopic);
-    while has_own_ids && !has_begun() && handle.of_named.turns.run(Command::Begin).await.is_err() {
+    let has_own_ids = handle.context.image().allows(&handle.queue, LogOperation::GovernTopic);
+    while has_own_ids && !has_begun() && handle.proposals.run(Command::Begin).await.is_err() {
         sleep(AGAIN).await;
     }
 }

@@ -10,7 +10,6 @@ use model::planted::{self, Bug};
 use tokio::time::sleep;
 
 use super::{AGAIN, Handle, TURN_MAX};
-use crate::delivery::Cursors;
 use crate::delivery::records::Visible;
 use crate::message::body_sizes;
 
@@ -47,7 +46,7 @@ impl Sizes {
     }
 
     /// Starts to read the next messages, unless a read is under way.
-    pub(super) fn measure(&mut self, cursors: &Cursors, handle: &Arc<Handle>, cursor: &AckSet) {
+    pub(super) fn measure(&mut self, handle: &Arc<Handle>, cursor: &AckSet) {
         let next = cursor.state().next;
         if self.reading.is_some() || self.upto >= next {
             return;
@@ -58,7 +57,7 @@ impl Sizes {
         if offsets.is_empty() {
             self.upto = next;
         } else {
-            self.reading = Some(Box::pin(read(cursors.clone(), handle.clone(), offsets)));
+            self.reading = Some(Box::pin(read(handle.clone(), offsets)));
         }
     }
 
@@ -131,8 +130,10 @@ impl Sizes {
 }
 
 /// Measures the first of these ascending offsets, and as many more as one read holds.
-async fn read(cursors: Cursors, handle: Arc<Handle>, offsets: Vec<i64>) -> Measured {
-    let Ok(found) = cursors.records_among(Visible::Unaborted, &handle.local, &offsets, READ_BYTES).await else {
+async fn read(handle: Arc<Handle>, offsets: Vec<i64>) -> Measured {
+    let Ok(found) =
+        handle.context.records().records_among(Visible::Unaborted, &handle.local, &offsets, READ_BYTES).await
+    else {
         sleep(AGAIN).await;
         return Measured { bodies: Vec::new(), upto: offsets[0] };
     };

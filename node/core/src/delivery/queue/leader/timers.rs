@@ -94,7 +94,7 @@ impl Leader {
             wake.no_later_than(instant + BUDGET_CHECK);
         }
 
-        if self.deliveries.has_remote(self.cursors.node_id()) {
+        if self.deliveries.has_remote(self.handle.context.node_id()) {
             wake.no_later_than(self.timers.gateways_checked + GATEWAY_CHECK);
         }
         if !self.discovery.is_over() {

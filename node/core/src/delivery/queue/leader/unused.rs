@@ -82,15 +82,15 @@ impl Leader {
             return;
         }
 
-        let cursors = self.cursors.clone();
-        let topology = self.topology.clone();
+        let context = self.handle.context.clone();
+        let topology = self.services.topology.clone();
         let queue = self.handle.queue.clone();
         self.background.deletion = Some(Box::pin(async move {
-            while !cursors.is_over(&queue) && !topology.delete(queue.clone()).await {
+            while !context.is_over(&queue) && !topology.delete(queue.clone()).await {
                 sleep(DELETION_RETRY_DELAY).await;
             }
             // The keeper ends the leader's loop, unless an equal queue takes over the same topic before it looks.
-            while cursors.is_over(&queue) {
+            while context.is_over(&queue) {
                 sleep(AGAIN).await;
             }
         }));

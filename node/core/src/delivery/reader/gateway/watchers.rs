@@ -21,38 +21,38 @@ const NOTE_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// What a gateway needs to know of a reader.
 #[derive(Clone, Debug)]
 pub struct KnownReader {
-    pub(crate) which: ReaderRef,
+    pub(super) which: ReaderRef,
     /// At least one.
     patterns: Vec<String>,
     /// How often the leader must hear that the reader is in use.
     note_interval: Duration,
 }
 
-pub(crate) struct Watcher {
-    pub(crate) known: KnownReader,
+pub(super) struct Watcher {
+    pub(super) known: KnownReader,
     /// Held from a pull until its messages are sent, so overlapping pulls deliver in order.
-    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether a pull may find more than the last one. Each waiting client has a receiver.
-    pub(crate) has_news: watch::Sender<bool>,
-    pub(crate) progress: Mutex<SentProgress>,
+    pub(super) has_news: watch::Sender<bool>,
+    pub(super) progress: Mutex<SentProgress>,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct SentProgress {
-    pub(crate) sent: Delivered,
+pub(super) struct SentProgress {
+    pub(super) sent: Delivered,
     /// Of the last pull that has ended.
-    pub(crate) token: u64,
+    pub(super) token: u64,
     noted_at: Instant,
 }
 
 type ByPattern = BTreeMap<String, BTreeSet<ReaderRef>>;
 
 #[derive(Default)]
-pub(crate) struct Watchers {
+pub(super) struct Watchers {
     all: BTreeMap<ReaderRef, Arc<Watcher>>,
     by_pattern: ByPattern,
     /// The readers of which the leader is to get a note.
-    pub(crate) untold: BTreeSet<ReaderRef>,
+    pub(super) untold: BTreeSet<ReaderRef>,
 }
 
 impl KnownReader {
@@ -69,18 +69,18 @@ impl KnownReader {
 }
 
 impl Watcher {
-    pub(crate) fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.has_news.send_if_modified(|has_news| !std::mem::replace(has_news, true));
     }
 
-    pub(crate) fn note(&self) -> ReaderNote {
+    pub(super) fn note(&self) -> ReaderNote {
         let SentProgress { sent, token, .. } = *self.progress.lock();
         ReaderNote { which: self.known.which.clone(), sent, token, is_waiting: self.has_news.receiver_count() > 0 }
     }
 }
 
 impl Watchers {
-    pub(crate) fn enter(&mut self, known: &KnownReader) -> Arc<Watcher> {
+    pub(super) fn enter(&mut self, known: &KnownReader) -> Arc<Watcher> {
         if let Some(watcher) = self.all.get(&known.which) {
             return watcher.clone();
         }
@@ -98,25 +98,25 @@ impl Watchers {
         watcher
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    pub(crate) fn has_filters(&self) -> bool {
+    pub(super) fn has_filters(&self) -> bool {
         self.by_pattern.keys().any(|pattern| pattern != REST)
     }
 
     /// How many clients wait for the readers of this name.
-    pub(crate) fn waiting(&self, name: &str) -> usize {
+    pub(super) fn waiting(&self, name: &str) -> usize {
         let of = |generation| ReaderRef { name: name.to_owned(), generation };
         self.all.range(of(0)..=of(u64::MAX)).map(|(_, watcher)| watcher.has_news.receiver_count()).sum()
     }
 
-    pub(crate) fn wake_all(&self) {
+    pub(super) fn wake_all(&self) {
         self.all.values().for_each(|watcher| watcher.wake());
     }
 
-    pub(crate) fn wake(&self, news: &ReadersNews) {
+    pub(super) fn wake(&self, news: &ReadersNews) {
         let Some(subjects) = &news.subjects else { return self.wake_all() };
         let mut patterns = BTreeSet::new();
         for subject in subjects {
@@ -127,11 +127,11 @@ impl Watchers {
     }
 
     /// A new leader knows only the committed positions.
-    pub(crate) fn retell_all(&mut self) {
+    pub(super) fn retell_all(&mut self) {
         self.untold.extend(self.all.keys().cloned());
     }
 
-    pub(crate) fn take_notes(&mut self) -> Vec<ReaderNote> {
+    pub(super) fn take_notes(&mut self) -> Vec<ReaderNote> {
         let mut notes = Vec::new();
         for watcher in std::mem::take(&mut self.untold).iter().filter_map(|which| self.all.get(which)) {
             watcher.progress.lock().noted_at = Instant::now();
@@ -141,7 +141,7 @@ impl Watchers {
     }
 
     /// Keeps the readers that are in use from expiring, and forgets those that have long been unused.
-    pub(crate) fn sweep(&mut self) {
+    pub(super) fn sweep(&mut self) {
         self.all.retain(|which, watcher| {
             let silence = watcher.progress.lock().noted_at.elapsed();
             let is_used = Arc::strong_count(watcher) > 1;

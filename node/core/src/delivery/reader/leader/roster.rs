@@ -22,29 +22,29 @@ const LASTS_MAX: usize = 2 << 20;
 pub(crate) const OFFER_PARTS: u8 = 64;
 
 /// Which records a reader gets, and how much of each.
-pub(crate) struct Selection {
-    pub(crate) patterns: Vec<String>,
-    pub(crate) lasts_below: i64,
-    pub(crate) is_headers_only: bool,
+pub(super) struct Selection {
+    pub(super) patterns: Vec<String>,
+    pub(super) lasts_below: i64,
+    pub(super) is_headers_only: bool,
 }
 
 /// A pull whose gateway has yet to tell what it has sent.
-pub(crate) struct Hold {
-    pub(crate) token: u64,
+pub(super) struct Hold {
+    pub(super) token: u64,
     until: Instant,
 }
 
-pub(crate) struct LiveReader {
-    pub(crate) selection: Arc<Selection>,
-    pub(crate) sent: Delivered,
-    pub(crate) committed: Delivered,
+pub(super) struct LiveReader {
+    pub(super) selection: Arc<Selection>,
+    pub(super) sent: Delivered,
+    pub(super) committed: Delivered,
     /// No record for the reader lies between `sent` and this offset.
     skipped_to: i64,
     hold: Option<Hold>,
     /// The gateway of the last pull, and when that was, in ms since 1970.
-    pub(crate) puller: Option<(String, i64)>,
+    pub(super) puller: Option<(String, i64)>,
     /// When a message was last sent, in ms since 1970.
-    pub(crate) active_ms: Option<i64>,
+    pub(super) active_ms: Option<i64>,
     used: Instant,
     is_waiting: bool,
     expires: Option<Duration>,
@@ -52,25 +52,25 @@ pub(crate) struct LiveReader {
 }
 
 #[derive(Default)]
-pub(crate) struct Roster {
-    pub(crate) term: u64,
+pub(super) struct Roster {
+    pub(super) term: u64,
     /// Tells this roster's count of ended readers from another's. Drawn when a gateway first asks.
-    pub(crate) epoch: Option<u64>,
-    pub(crate) live: BTreeMap<ReaderRef, LiveReader>,
-    pub(crate) offers: BTreeMap<u8, Arc<BTreeSet<Interest>>>,
+    pub(super) epoch: Option<u64>,
+    pub(super) live: BTreeMap<ReaderRef, LiveReader>,
+    pub(super) offers: BTreeMap<u8, Arc<BTreeSet<Interest>>>,
     /// The readers that have ended last, and how many have in all.
     ended: VecDeque<ReaderRef>,
-    pub(crate) ended_count: u64,
+    pub(super) ended_count: u64,
     /// The offsets of the last records of each subject, and how many were entered since the lists were dropped.
-    pub(crate) lasts: BTreeMap<ReaderRef, Arc<[i64]>>,
+    pub(super) lasts: BTreeMap<ReaderRef, Arc<[i64]>>,
     lasts_entered: usize,
     /// When all readers are next looked at; `None` for at once.
-    pub(crate) sweep_at: Option<Instant>,
-    pub(crate) commit_at: Option<Instant>,
+    pub(super) sweep_at: Option<Instant>,
+    pub(super) commit_at: Option<Instant>,
 }
 
 impl LiveReader {
-    pub(crate) fn new(reader: &Reader, committed: Delivered, offer: Option<Interest>) -> Self {
+    pub(super) fn new(reader: &Reader, committed: Delivered, offer: Option<Interest>) -> Self {
         let patterns = reader.leases().map(|leases| leases.subjects.clone()).unwrap_or_default();
         let expires_ms = reader.leases().and_then(|leases| leases.expires_ms);
         let is_headers_only = reader.leases().is_some_and(|leases| leases.is_headers_only());
@@ -91,19 +91,19 @@ impl LiveReader {
     }
 
     /// The offset at which the next read begins.
-    pub(crate) fn next(&self) -> i64 {
+    pub(super) fn next(&self) -> i64 {
         self.sent.next.max(self.skipped_to)
     }
 
-    pub(crate) fn skip_to(&mut self, offset: i64) {
+    pub(super) fn skip_to(&mut self, offset: i64) {
         self.skipped_to = self.skipped_to.max(offset);
     }
 
-    pub(crate) fn note_use(&mut self) {
+    pub(super) fn note_use(&mut self) {
         self.used = self.used.max(Instant::now());
     }
 
-    pub(crate) fn note(&mut self, note: &ReaderNote, now_ms: i64) {
+    pub(super) fn note(&mut self, note: &ReaderNote, now_ms: i64) {
         if note.sent.sequence > self.sent.sequence {
             self.active_ms = Some(now_ms);
         }
@@ -114,12 +114,12 @@ impl LiveReader {
         self.used = self.used.max(Instant::now() + if note.is_waiting { WAITING_TIMEOUT } else { Duration::ZERO });
     }
 
-    pub(crate) fn held(&self) -> Option<&Hold> {
+    pub(super) fn held(&self) -> Option<&Hold> {
         self.hold.as_ref().filter(|hold| Instant::now() < hold.until)
     }
 
     /// Returns false while another gateway's page is on its way. A gateway makes one pull of a reader at a time.
-    pub(crate) fn begin_pull(&mut self, token: u64, gateway: &str, now_ms: i64) -> bool {
+    pub(super) fn begin_pull(&mut self, token: u64, gateway: &str, now_ms: i64) -> bool {
         if self.held().is_some() && self.puller.as_ref().is_some_and(|(puller, _)| puller != gateway) {
             return false;
         }
@@ -128,23 +128,23 @@ impl LiveReader {
         true
     }
 
-    pub(crate) fn expires_at(&self) -> Option<Instant> {
+    pub(super) fn expires_at(&self) -> Option<Instant> {
         let end = self.used + self.expires?;
         Some(self.hold.as_ref().map_or(end, |hold| end.max(hold.until)))
     }
 
     /// Since when a reader that pushes has had no subscriber, as one that a listing of keys has left behind.
-    pub(crate) fn abandoned_since(&self) -> Option<Instant> {
+    pub(super) fn abandoned_since(&self) -> Option<Instant> {
         Some(self.used).filter(|_| self.offer.is_some() && !self.is_waiting)
     }
 }
 
 impl Roster {
-    pub(crate) fn of_term(term: u64) -> Self {
+    pub(super) fn of_term(term: u64) -> Self {
         Self { term, ..Self::default() }
     }
 
-    pub(crate) fn insert(&mut self, which: ReaderRef, live: LiveReader) {
+    pub(super) fn insert(&mut self, which: ReaderRef, live: LiveReader) {
         if let Some(offer) = &live.offer {
             Arc::make_mut(self.offers.entry(part_of(&which)).or_default()).insert(offer.clone());
         }
@@ -153,7 +153,7 @@ impl Roster {
     }
 
     /// Returns whether the reader was known.
-    pub(crate) fn remove(&mut self, which: &ReaderRef) -> bool {
+    pub(super) fn remove(&mut self, which: &ReaderRef) -> bool {
         let Some(live) = self.live.remove(which) else { return false };
         if let Some((offer, offers)) = live.offer.zip(self.offers.get_mut(&part_of(which))) {
             Arc::make_mut(offers).remove(&offer);
@@ -169,12 +169,12 @@ impl Roster {
     }
 
     /// The readers that have ended after the first `count`; `None` if some of them are forgotten.
-    pub(crate) fn ended_after(&self, count: u64) -> Option<Vec<ReaderRef>> {
+    pub(super) fn ended_after(&self, count: u64) -> Option<Vec<ReaderRef>> {
         let newer = usize::try_from(self.ended_count.checked_sub(count)?).ok()?;
         Some(self.ended.range(self.ended.len().checked_sub(newer)?..).cloned().collect())
     }
 
-    pub(crate) fn keep_lasts(&mut self, which: ReaderRef, lasts: Arc<[i64]>) {
+    pub(super) fn keep_lasts(&mut self, which: ReaderRef, lasts: Arc<[i64]>) {
         if self.lasts_entered + lasts.len() > LASTS_MAX {
             self.lasts.clear();
             self.lasts_entered = 0;
@@ -184,7 +184,7 @@ impl Roster {
     }
 
     /// Drops the lists that their readers have passed.
-    pub(crate) fn drop_passed_lasts(&mut self) {
+    pub(super) fn drop_passed_lasts(&mut self) {
         self.lasts.retain(|which, lasts| {
             let Some(live) = self.live.get_mut(which) else { return false };
             let is_needed = lasts.last().is_some_and(|last| *last >= live.next());

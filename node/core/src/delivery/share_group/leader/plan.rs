@@ -8,15 +8,14 @@ use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
 use model::record::BatchFacts;
 use model::stream::{Change, Command, Cursor, CursorRef, LeaseVerdict, Position};
-use tokio::time::Instant;
 
+use super::ShareGroupLeader;
 use crate::delivery::consumer::leader::plan::{Planned, Portion, Unread, joined};
-use crate::delivery::dispatch::stream_calls::{Result, extent_of, seen};
 use crate::delivery::key_order::windows::Windows;
 use crate::delivery::page::{PAGE_BYTES, PAGE_MAX};
-use crate::delivery::proposals::Waiting;
+use crate::delivery::proposals::{Result, Waiting};
 use crate::delivery::records::Visible;
-use crate::delivery::{Cursors, Handle};
+use crate::delivery::served_log::{extent_of, seen};
 use crate::log::{StoredBatch, placed};
 use crate::message::unpacker::Unpacker;
 use crate::rpc::streams::CallError;
@@ -191,35 +190,34 @@ fn credit_after(
     cursor.leases().map_or(0, |leases| leases.pending_max.saturating_sub(pending) as usize)
 }
 
-impl Cursors {
-    /// As [`Self::plan`], for a share group's cursor. The entry has the commands `first` before its takes.
+impl ShareGroupLeader {
+    /// As `ConsumerLeader::plan`, for a share group's cursor. The entry has the commands `first` before its takes.
     pub(crate) async fn plan_batches(
         &self,
-        handle: &Handle,
         windows: &mut Windows,
         which: CursorRef,
         mut takes: Vec<Waiting>,
         first: &[Command],
     ) -> Result<Vec<Planned>> {
         let asked = |takes: &[Waiting]| takes.iter().map(|waiting| waiting.share).sum::<usize>().min(ASKED_MAX);
-        let seen = handle.machine(seen)?;
-        self.read_ahead(handle, windows, which, asked(&takes)).await?;
+        let seen = self.log.machine(seen)?;
+        windows.read_ahead(&self.log, which, asked(&takes)).await?;
 
-        let now_ms = self.clock().wall_ms();
-        let credit = handle.named(which, |cursor, machine| credit_after(cursor, machine, which, first, now_ms))?;
-        let is_dealt = self.share_out(handle, windows, which, &mut takes, &[], credit)?;
-        let mut candidates = handle.named(which, |cursor, machine| {
+        let now_ms = self.log.wall_ms();
+        let credit = self.log.named(which, |cursor, machine| credit_after(cursor, machine, which, first, now_ms))?;
+        let is_dealt = self.consumers.share_out(windows, which, &mut takes, &[], credit)?;
+        let mut candidates = self.log.named(which, |cursor, machine| {
             Candidates::of(cursor, machine, windows.of(which), asked(&takes), credit, now_ms)
         })?;
 
         let mut planned = Vec::new();
         for waiting in takes {
-            let portion = self.read_portion(handle, &mut candidates, &waiting).await?;
+            let portion = self.read_portion(&mut candidates, &waiting).await?;
             let is_empty = portion.messages.is_empty();
             if !is_dealt {
-                handle.note_undealt(which, &waiting, portion.messages.len());
+                self.consumers.note_undealt(which, &waiting, portion.messages.len());
             } else if let Some(ticket) = waiting.ticket.filter(|_| is_empty && waiting.share > 0) {
-                handle.of_named.lines.with(which, |line| line.put_back(ticket, waiting.take.count, Instant::now()));
+                self.wait_queues.put_back(which, ticket, waiting.take.count);
             }
 
             let skipped = joined(std::mem::take(&mut candidates.skipped));
@@ -235,7 +233,7 @@ impl Cursors {
         Ok(planned)
     }
 
-    async fn read_portion(&self, handle: &Handle, candidates: &mut Candidates, waiting: &Waiting) -> Result<Portion> {
+    async fn read_portion(&self, candidates: &mut Candidates, waiting: &Waiting) -> Result<Portion> {
         let bytes_max = waiting.fit.map_or(PAGE_BYTES, |fit| fit.bytes.min(PAGE_BYTES));
         let is_too_large =
             |batch: &StoredBatch| waiting.fit.is_some_and(|fit| fit.is_strict && batch.bytes.len() > fit.bytes);
@@ -244,7 +242,8 @@ impl Cursors {
         for count in [waiting.share, usize::MAX] {
             let wanted = candidates.upcoming(count);
             let Some(&last) = wanted.last() else { break };
-            let located = self.stored_batches(candidates.visible, &handle.local, wanted, bytes_max).await;
+            let located =
+                self.log.context.records().stored_batches(candidates.visible, &self.log.local, wanted, bytes_max).await;
             let located = located.map_err(|_| CallError::Retry)?;
             let end = located.upto.min(last + 1);
             let batches: Vec<StoredBatch> = located.batches.into_iter().map(|(_, batch)| batch).collect();
@@ -254,7 +253,7 @@ impl Cursors {
 
             let picked = candidates.pick(&batches, end, waiting.share, waiting.is_exact);
             if !picked.is_empty() {
-                let messages = handle.machine(|machine| {
+                let messages = self.log.machine(|machine| {
                     let id_of = |one: &Picked| machine.stream().id_of(one.offset, one.time_ms);
                     picked.iter().map(|one| Position { offset: one.offset, id: id_of(one) }).collect()
                 })?;

@@ -5,17 +5,17 @@ use model::controller::topology::LogOperation;
 use model::level::Level;
 use model::stream::{DeletePolicy, DeleteResult, Id, TrimPlan};
 
-use super::{LOOKUPS_MAX, StreamError, unexpected};
+use super::{LOOKUPS_MAX, StreamError, StreamGateway, unexpected};
 use crate::access::{Delete, Permit, Read};
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::{Cursors, NamedCursor, StreamHandle, TrimRequest};
+use crate::delivery::{NamedCursor, StreamHandle, TrimRequest};
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
-impl Cursors {
+impl StreamGateway {
     /// Refuses what [`Self::trim_with`] would refuse by this node's image.
     pub fn check_trim(&self, stream: &StreamHandle, policy: DeletePolicy) -> Result<(), StreamError> {
         if policy != DeletePolicy::KeepPending {
-            self.image.borrow().require(Level::V5)?;
+            self.context().image.borrow().require(Level::V5)?;
         }
         self.check_kind(stream, LogOperation::RedisTrim)
     }
@@ -81,7 +81,7 @@ impl Cursors {
     }
 
     async fn delete_records(&self, stream: &StreamHandle, call: Call) -> Result<Vec<DeleteResult>, StreamError> {
-        self.image.borrow().require(Level::V5)?;
+        self.context().image.borrow().require(Level::V5)?;
         self.check_kind(stream, LogOperation::RedisTrim)?;
         match self.call(stream, call).await?.0 {
             Outcome::Deleted(results) => Ok(results),

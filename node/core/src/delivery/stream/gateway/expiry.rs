@@ -8,16 +8,16 @@ use model::level::Level;
 use model::stream::{Expiring, IdRefusal, Renewal, StreamRefusal, UnmetCondition};
 use tokio::time::timeout;
 
-use super::{StreamError, unexpected};
+use super::{StreamError, StreamGateway, unexpected};
 use crate::access::{Delete, Describe, Permit};
 use crate::delivery::queue::gateway::METADATA_LAG_MAX;
-use crate::delivery::{Cursors, Lifetime, StreamHandle};
+use crate::delivery::{Lifetime, StreamHandle};
 use crate::rpc::streams::{Call, Outcome};
 
 /// How long a report for operators waits for the leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Cursors {
+impl StreamGateway {
     /// A log that cannot have a deadline lives for ever. An expired one is [`StreamError::Deleted`].
     pub async fn stream_lifetime(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Lifetime, StreamError> {
         if self.check_expirable(stream).is_err() {
@@ -51,15 +51,15 @@ impl Cursors {
     /// Refuses a log that cannot have a deadline, for its kind or for the cluster's storage level.
     pub fn check_expirable(&self, stream: &StreamHandle) -> Result<(), StreamError> {
         self.check_kind(stream, LogOperation::RedisExpire)?;
-        Ok(self.image.borrow().require(Level::V5)?)
+        Ok(self.context().image.borrow().require(Level::V5)?)
     }
 
     /// An expired log counts as deleted. Its caller waits for the deletion, so that it finds the name free afterwards.
-    pub(crate) async fn error_for(&self, stream: &StreamHandle, refusal: StreamRefusal) -> StreamError {
+    pub(super) async fn error_for(&self, stream: &StreamHandle, refusal: StreamRefusal) -> StreamError {
         if refusal != StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)) {
             return refusal.into();
         }
-        self.is_deleted_within(stream.queue(), METADATA_LAG_MAX).await;
+        self.context().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await;
         StreamError::Deleted
     }
 }

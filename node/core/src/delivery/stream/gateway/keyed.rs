@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use model::stream::{Expiring, Id, Position, Renewal};
 
-use super::{LOOKUPS_MAX, StreamError, digest, unexpected};
-use crate::delivery::{Cursors, Lifetime, StreamHandle};
+use super::{LOOKUPS_MAX, StreamError, StreamGateway, unexpected};
+use crate::delivery::address::digest;
+use crate::delivery::{Lifetime, StreamHandle};
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, KeyedRecord, Outcome};
 
@@ -18,7 +19,7 @@ pub struct FoundKey {
 }
 
 /// The methods are for a room that has taken the permit, and has found the log at storage level 5.
-impl Cursors {
+impl StreamGateway {
     /// The record of each key, in their order.
     pub(crate) async fn find_keys(
         &self,

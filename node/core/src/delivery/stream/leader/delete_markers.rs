@@ -8,10 +8,11 @@ use model::stream::{Condition, Expiring, Ttl, WantedId};
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 
+use super::StreamLeader;
 use crate::access::{Caller, Permit};
-use crate::delivery::dispatch::stream_calls::Result;
 use crate::delivery::page::{Fetched, PAGE_BYTES};
-use crate::delivery::{Cursors, Handle, NewEntry, StreamEntry, StreamError, StreamHandle};
+use crate::delivery::proposals::Result;
+use crate::delivery::{NewEntry, StreamEntry, StreamError, StreamHandle};
 use crate::message::{KEY_OPERATION, MARKER_REASON, MESSAGE_TTL};
 use crate::rpc::streams::CallError;
 
@@ -19,10 +20,10 @@ use crate::rpc::streams::CallError;
 const MARKER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-impl Cursors {
+impl StreamLeader {
     /// As [`Self::mark`], for the records whose deadlines have these generations.
-    pub(crate) async fn mark_due<'a>(&self, handle: &'a Handle, due: &[u64]) -> Result<MutexGuard<'a, ()>> {
-        let mut offsets: Vec<i64> = handle.machine(|machine| {
+    pub(super) async fn mark_due(&self, due: &[u64]) -> Result<MutexGuard<'_, ()>> {
+        let mut offsets: Vec<i64> = self.log.machine(|machine| {
             if machine.stream().limits().marker_ttl_ms.is_none() {
                 return Vec::new();
             }
@@ -33,22 +34,22 @@ impl Cursors {
             due.iter().filter_map(record).collect()
         })?;
         offsets.sort_unstable();
-        self.mark(handle, &offsets).await
+        self.mark(&offsets).await
     }
 
     /// Writes the markers for these ascending offsets. The caller keeps the guard until it has removed their records:
     /// of two removals side by side, each would leave a subject's marker to the other.
-    pub(crate) async fn mark<'a>(&self, handle: &'a Handle, expiring: &[i64]) -> Result<MutexGuard<'a, ()>> {
-        let alone = handle.of_named.expiring.lock().await;
-        let markers = handle.machine(|machine| machine.stream().markers_for(expiring, machine.extent()))?;
+    pub(super) async fn mark(&self, expiring: &[i64]) -> Result<MutexGuard<'_, ()>> {
+        let alone = self.expiring.lock().await;
+        let markers = self.log.machine(|machine| machine.stream().markers_for(expiring, machine.extent()))?;
         let mut unread: Vec<i64> = markers.iter().map(|(offset, _)| *offset).collect();
 
         while !unread.is_empty() {
-            let term = || handle.local.raft().status_now().term;
+            let term = || self.log.local.raft().status_now().term;
             let first_term = term();
             let page = async {
                 loop {
-                    match self.mark_page(handle, &markers, &unread).await {
+                    match self.mark_page(&markers, &unread).await {
                         Ok(stopped_at) => return stopped_at,
                         Err(_) => sleep(RETRY_DELAY).await,
                     }
@@ -66,12 +67,12 @@ impl Cursors {
     }
 
     /// Writes the markers for the first of the `unread` offsets, and returns where the next page begins.
-    async fn mark_page(&self, handle: &Handle, markers: &[(i64, Condition)], unread: &[i64]) -> Result<Option<i64>> {
-        let Fetched { entries, stopped_at } = self.entries(&handle.local, unread, PAGE_BYTES).await?;
+    async fn mark_page(&self, markers: &[(i64, Condition)], unread: &[i64]) -> Result<Option<i64>> {
+        let Fetched { entries, stopped_at } = self.log.entries(unread, PAGE_BYTES).await?;
         let mut appends = Vec::new();
         for last in entries.iter().filter(|last| !is_marker(last)) {
             if let Ok(place) = markers.binary_search_by_key(&last.position.offset, |(offset, _)| *offset) {
-                appends.push(self.append_marker(handle, last, markers[place].1));
+                appends.push(self.append_marker(last, markers[place].1));
             }
         }
 
@@ -82,12 +83,7 @@ impl Cursors {
         Ok(stopped_at)
     }
 
-    async fn append_marker(
-        &self,
-        handle: &Handle,
-        last: &StreamEntry,
-        condition: Condition,
-    ) -> std::result::Result<(), StreamError> {
+    async fn append_marker(&self, last: &StreamEntry, condition: Condition) -> std::result::Result<(), StreamError> {
         let Some(Ttl::Ms(ttl_ms)) = condition.ttl else { return Ok(()) };
         let ttl = as_go_writes(ttl_ms / 1_000);
         let headers: [(&[u8], Option<&[u8]>); 3] =
@@ -100,7 +96,7 @@ impl Cursors {
             id: WantedId::NextIf(condition),
             once: None,
         };
-        let appended = self.append(&Permit::node(StreamHandle::of_queue(handle.queue.clone())), &marker)?;
+        let appended = self.gateway.append(&Permit::node(StreamHandle::of_queue(self.log.queue.clone())), &marker)?;
         appended.await.map(drop)
     }
 }

@@ -10,8 +10,9 @@ use model::planted::{self, Bug};
 use model::stream::{Command, DeadlineCommand, Expiring};
 use tokio::time::{sleep, timeout};
 
-use crate::delivery::dispatch::stream_calls::Result;
-use crate::delivery::{Cursors, Handle, Lifetime, Topology};
+use super::StreamLeader;
+use crate::delivery::proposals::Result;
+use crate::delivery::{Lifetime, Topology};
 use crate::rpc::streams::{CallError, Outcome};
 
 /// Two clocks may each be a minute from the majority's unnoticed. This rule ends the deadlines that a replica counts
@@ -23,14 +24,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The most time between two looks at a log with deadlines, since the wall clock may be set.
 const PAUSE_MS_MAX: i64 = 60_000;
 
-impl Cursors {
+impl StreamLeader {
     /// Never returns. Runs at each replica, and acts at the leader.
-    pub(crate) async fn keep_deadlines(self, handle: Arc<Handle>, topology: Arc<dyn Topology>) {
-        let raft = handle.local.raft();
-        let mut news = handle.local.news();
+    pub(crate) async fn keep_deadlines(&self, topology: Arc<dyn Topology>) {
+        let raft = self.log.local.raft();
+        let mut news = self.log.local.news();
         loop {
             news.mark_unchanged();
-            let has_expired = handle.has_expired();
+            let has_expired = self.log.has_expired();
             let wait_ms = if has_expired { Some(0) } else { raft.deadlines(|all| all.until_due(self.overdue_ms())) };
 
             match wait_ms {
@@ -44,56 +45,50 @@ impl Cursors {
                 }
                 // The keeper ends this loop once the image lacks the log.
                 Some(_) if has_expired => {
-                    topology.delete(handle.queue.clone()).await;
+                    topology.delete(self.log.queue.clone()).await;
                     sleep(RETRY_DELAY).await;
                 }
-                Some(_) => sleep(Box::pin(self.expire_due(&handle)).await.unwrap_or(RETRY_DELAY)).await,
+                Some(_) => sleep(Box::pin(self.expire_due()).await.unwrap_or(RETRY_DELAY)).await,
             }
         }
     }
 
     /// The deadlines up to this time are due, whenever this replica has applied them.
     fn overdue_ms(&self) -> i64 {
-        self.clock().wall_ms().saturating_sub(if planted::is(Bug::ExpiryTrustsClock) { 0 } else { OVERDUE_MS })
+        self.log.wall_ms().saturating_sub(if planted::is(Bug::ExpiryTrustsClock) { 0 } else { OVERDUE_MS })
     }
 
     /// Returns when the next batch may follow.
-    async fn expire_due(&self, handle: &Handle) -> Result<Duration> {
-        let due = handle.local.raft().deadlines(|all| all.due(self.overdue_ms(), EXPIRED_PER_APPLY_MAX));
+    async fn expire_due(&self) -> Result<Duration> {
+        let due = self.log.local.raft().deadlines(|all| all.due(self.overdue_ms(), EXPIRED_PER_APPLY_MAX));
         if due.is_empty() {
             return Ok(Duration::ZERO);
         }
 
         let is_full = due.len() == EXPIRED_PER_APPLY_MAX;
-        let _alone = self.mark_due(handle, &due).await?;
-        handle.change(Command::Deadline(DeadlineCommand::Expire(due))).await?;
-        Ok(if is_full || handle.has_expired() { Duration::ZERO } else { BATCH_INTERVAL })
+        let _alone = self.mark_due(&due).await?;
+        self.log.change(Command::Deadline(DeadlineCommand::Expire(due))).await?;
+        Ok(if is_full || self.log.has_expired() { Duration::ZERO } else { BATCH_INTERVAL })
     }
 
-    pub(crate) async fn lifetime_here(&self, handle: &Handle, of: Expiring) -> Result<Outcome> {
-        handle.confirm().await?;
-        Ok(Outcome::Lifetime(Report(self.lifetime_now(handle, of)?)))
+    pub(crate) async fn lifetime_here(&self, of: Expiring) -> Result<Outcome> {
+        self.log.confirm().await?;
+        Ok(Outcome::Lifetime(Report(self.lifetime_now(of)?)))
     }
 
     /// As this replica has it; `None` if the record is gone, or the log has expired.
-    pub(crate) fn lifetime_now(&self, handle: &Handle, of: Expiring) -> Result<Option<Lifetime>> {
-        let (is_alive, deadline) = handle
+    pub(super) fn lifetime_now(&self, of: Expiring) -> Result<Option<Lifetime>> {
+        let (is_alive, deadline) = self
+            .log
             .machine(|machine| (machine.stream().is_alive(of, machine.extent()), machine.stream().deadline(of)))?;
         let Some(deadline) = deadline.filter(|_| is_alive) else { return Ok(is_alive.then(Lifetime::default)) };
 
-        let left_ms = handle.local.raft().deadlines(|all| all.left(deadline.generation, self.clock().wall_ms()));
+        let left_ms = self.log.local.raft().deadlines(|all| all.left(deadline.generation, self.log.wall_ms()));
         // An entry between the two reads may have replaced the deadline.
         if left_ms.is_none() && deadline.ttl_ms.is_some() {
             return Err(CallError::Retry);
         }
         let left_ms = left_ms.min(deadline.ttl_ms);
         Ok(Some(Lifetime { generation: deadline.generation, at_ms: deadline.at_ms(), left_ms }))
-    }
-}
-
-impl Handle {
-    /// Once true it stays so, which is why no majority has to confirm it.
-    pub(crate) fn has_expired(&self) -> bool {
-        self.machine(|machine| machine.stream().has_expired()) == Ok(true)
     }
 }

@@ -4,23 +4,18 @@ use bytes::Bytes;
 use model::named::Report;
 use model::stream::Expiring;
 
-use crate::delivery::dispatch::stream_calls::Result;
-use crate::delivery::{Cursors, Handle};
+use super::StreamLeader;
+use crate::delivery::proposals::Result;
 use crate::rpc::streams::{CallError, KeyedRecord, Outcome};
 
-impl Cursors {
+impl StreamLeader {
     /// A record that is replaced meanwhile makes the gateway ask again.
-    pub(crate) async fn keyed_here(
-        &self,
-        handle: &Handle,
-        keys: &[u128],
-        with_values: bool,
-    ) -> Result<(Outcome, Vec<Bytes>)> {
-        handle.confirm().await?;
+    pub(crate) async fn keyed_here(&self, keys: &[u128], with_values: bool) -> Result<(Outcome, Vec<Bytes>)> {
+        self.log.confirm().await?;
         let mut records = Vec::with_capacity(keys.len());
         let mut values = Vec::new();
         for key in keys {
-            let last = handle.machine(|machine| {
+            let last = self.log.machine(|machine| {
                 machine.stream().offsets_of(*key, machine.extent()).map(|mut offsets| offsets.next_back())
             })?;
             let Some(offset) = last.ok_or(CallError::Retry)? else {
@@ -28,9 +23,9 @@ impl Cursors {
                 continue;
             };
 
-            let lifetime = self.lifetime_now(handle, Expiring::Record(offset))?.ok_or(CallError::Retry)?;
+            let lifetime = self.lifetime_now(Expiring::Record(offset))?.ok_or(CallError::Retry)?;
             if with_values {
-                let entry = self.entries(&handle.local, &[offset], 0).await?.entries.pop().ok_or(CallError::Retry)?;
+                let entry = self.log.entries(&[offset], 0).await?.entries.pop().ok_or(CallError::Retry)?;
                 values.push(entry.record.value.unwrap_or_default());
             }
             records.push(Some(KeyedRecord { offset, lifetime }));

@@ -7,30 +7,30 @@ use model::stream::{Command, StreamRefusal};
 use storage::codec;
 use wire::kafka::Batch;
 
-use crate::delivery::dispatch::stream_calls::Result;
+use super::StreamLeader;
+use crate::delivery::proposals::Result;
 use crate::delivery::served_log::commit;
-use crate::delivery::{Cursors, Handle};
 use crate::rpc::streams::{CallError, LoadStep, Outcome};
 
 const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
 
-impl Cursors {
-    pub(crate) async fn load_here(&self, handle: &Handle, parts: Vec<Bytes>) -> Result<Outcome> {
-        if !handle.is_open() {
+impl StreamLeader {
+    pub(crate) async fn load_here(&self, parts: Vec<Bytes>) -> Result<Outcome> {
+        if !self.log.is_open() {
             return Err(CallError::Retry);
         }
         let step = parts.first().and_then(|part| codec::decode::<LoadStep>(part, codec::LIMIT_MAX).ok());
         let (is_loading, moves) =
-            handle.confirmed(|machine| (machine.stream().is_loading(), machine.clean().moves)).await?;
+            self.log.confirmed(|machine| (machine.stream().is_loading(), machine.clean().moves)).await?;
 
         match step.ok_or(MALFORMED)? {
-            LoadStep::Begin(outline) => handle.change(Command::BeginLoad(outline)).await,
+            LoadStep::Begin(outline) => self.log.change(Command::BeginLoad(outline)).await,
             LoadStep::Records(_) if !is_loading => Err(StreamRefusal::NotOwnTopic.into()),
             LoadStep::Records(batches) => {
-                let raft = handle.local.raft();
+                let raft = self.log.local.raft();
                 let epoch = i32::try_from(raft.status_now().term).unwrap_or(i32::MAX);
-                let payload = relocation(batches, moves, epoch).ok_or(MALFORMED)?.payload(self.clock().wall_ms());
-                let _permit = self.budget.take(payload.len()).await;
+                let payload = relocation(batches, moves, epoch).ok_or(MALFORMED)?.payload(self.log.wall_ms());
+                let _permit = self.log.context.budget.take(payload.len()).await;
                 match commit(raft, payload).await {
                     Ok(model::Reply::Relocated(true)) => Ok(Outcome::Changed(1)),
                     Ok(model::Reply::Dead(_)) => Err(MALFORMED),
@@ -39,7 +39,7 @@ impl Cursors {
             }
             // The entry may be large, so a repetition writes none.
             LoadStep::End(_) if !is_loading => Ok(Outcome::Changed(0)),
-            LoadStep::End(contents) => handle.change(Command::EndLoad(contents)).await,
+            LoadStep::End(contents) => self.log.change(Command::EndLoad(contents)).await,
         }
     }
 }

@@ -4,27 +4,28 @@ use model::level::Level;
 use model::record::BatchFacts;
 use model::stream::{self, Id, Place, Position};
 
-use crate::delivery::dispatch::stream_calls::Result;
-use crate::delivery::{CursorStart, Cursors, Handle, RangeBound};
+use super::StreamLeader;
+use crate::delivery::proposals::Result;
+use crate::delivery::{CursorStart, RangeBound};
 use crate::log::{Step, StoredBatch};
 use crate::rpc::queues::SeekTo;
 use crate::rpc::streams::CallError;
 
-impl Cursors {
+impl StreamLeader {
     /// The offset of a mark, from the log start to the last stable offset.
-    pub(crate) async fn locate(&self, handle: &Handle, mark: RangeBound) -> Result<i64> {
+    pub(super) async fn locate(&self, mark: RangeBound) -> Result<i64> {
         let position = match mark {
             RangeBound::Offset(offset) => SeekTo::Offset(offset),
             RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
-            RangeBound::Id(id) => return self.locate_id(handle, id).await,
+            RangeBound::Id(id) => return self.locate_id(id).await,
         };
-        let offset = self.0.log.offset_of(&handle.local, position).await.map_err(|_| CallError::Retry)?;
-        handle.machine(|machine| offset.min(machine.last_stable_offset()))
+        let offset = self.log.context.log().offset_of(&self.log.local, position).await.map_err(|_| CallError::Retry)?;
+        self.log.machine(|machine| offset.min(machine.last_stable_offset()))
     }
 
-    async fn locate_id(&self, handle: &Handle, id: Id) -> Result<i64> {
+    async fn locate_id(&self, id: Id) -> Result<i64> {
         let time_ms = i64::try_from(id.ms).unwrap_or(i64::MAX);
-        let (place, earliest, applied) = handle.machine(|machine| {
+        let (place, earliest, applied) = self.log.machine(|machine| {
             (
                 machine.stream().place(id, machine.stable_extent()),
                 machine.offset_for_timestamp(time_ms),
@@ -36,7 +37,7 @@ impl Cursors {
             Place::ByTime { from, to } => (from, to),
         };
 
-        let previous = id.previous().and_then(|previous| handle.of_named.cache().ends.get(&previous).copied());
+        let previous = id.previous().and_then(|previous| self.cache.lock().ends.get(&previous).copied());
         if let Some(previous) = previous.filter(|previous| (from..to).contains(previous)) {
             return Ok(previous + 1);
         }
@@ -54,44 +55,40 @@ impl Cursors {
             found = first.clamp(from, to);
             Step::Stop
         };
-        self.0.log.scan_kept(&handle.local, from, applied, 0, look).await.map_err(|_| CallError::Retry)?;
+        let scanned = self.log.context.log().scan_kept(&self.log.local, from, applied, 0, look).await;
+        scanned.map_err(|_| CallError::Retry)?;
         Ok(found)
     }
 
     /// The position of the record at `offset`, if it is there.
-    async fn position(&self, handle: &Handle, offset: i64) -> Result<Option<Position>> {
-        if !handle.machine(|machine| machine.stream().has(offset, machine.stable_extent()))? {
+    async fn position(&self, offset: i64) -> Result<Option<Position>> {
+        if !self.log.machine(|machine| machine.stream().has(offset, machine.stable_extent()))? {
             return Ok(None);
         }
-        Ok(self.entries(&handle.local, &[offset], 0).await?.entries.pop().map(|entry| entry.position))
+        Ok(self.log.entries(&[offset], 0).await?.entries.pop().map(|entry| entry.position))
     }
 
     /// The positions of those ids that have a record.
-    pub(crate) async fn positions(&self, handle: &Handle, ids: &[Id]) -> Result<Vec<Position>> {
+    pub(crate) async fn positions(&self, ids: &[Id]) -> Result<Vec<Position>> {
         let mut found = Vec::new();
         for id in ids {
-            let position = self.position(handle, self.locate_id(handle, *id).await?).await?;
+            let position = self.position(self.locate_id(*id).await?).await?;
             found.extend(position.filter(|position| position.id == *id));
         }
         Ok(found)
     }
 
     /// From storage level 5 on, a cursor with leases may start at an offset that its log has yet to reach.
-    pub(crate) async fn start_at(
-        &self,
-        handle: &Handle,
-        start: CursorStart,
-        has_leases: bool,
-    ) -> Result<stream::Start> {
-        let may_lie_ahead = has_leases && self.image().require(Level::V5).is_ok();
+    pub(crate) async fn start_at(&self, start: CursorStart, has_leases: bool) -> Result<stream::Start> {
+        let may_lie_ahead = has_leases && self.log.context.image().require(Level::V5).is_ok();
         Ok(match start {
             CursorStart::After { id, read } => {
-                stream::Start { offset: self.locate(handle, RangeBound::after(id)).await?, after: id, read }
+                stream::Start { offset: self.locate(RangeBound::after(id)).await?, after: id, read }
             }
             CursorStart::Offset(wanted) => {
-                let within = self.locate(handle, RangeBound::Offset(wanted)).await?;
+                let within = self.locate(RangeBound::Offset(wanted)).await?;
                 let offset = if may_lie_ahead { within.max(wanted) } else { within };
-                let after = self.position(handle, offset - 1).await?.map_or(Id::ZERO, |previous| previous.id);
+                let after = self.position(offset - 1).await?.map_or(Id::ZERO, |previous| previous.id);
                 stream::Start { offset, after, read: None }
             }
         })

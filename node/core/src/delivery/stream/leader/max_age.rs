@@ -9,59 +9,63 @@ use model::partition::PartitionMachine;
 use model::stream::Command;
 use tokio::time::Instant;
 
-use crate::delivery::dispatch::stream_calls::Result;
-use crate::delivery::{Cursors, Handle, RangeBound};
+use super::StreamLeader;
+use crate::delivery::RangeBound;
+use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
 
 /// How long one call removes records singly, since a client's request may wait for it.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(250);
 
-impl Cursors {
+impl StreamLeader {
     /// Returns the ms until the oldest record that stays will be too old; `i64::MAX` if there is none to wait for.
-    pub(crate) async fn trim_by_age(&self, handle: &Handle) -> Result<i64> {
-        let age_ms = self.image.borrow().subject_stream(&handle.queue).and_then(|stream| stream.limits.age_ms);
-        let is_loading = handle.machine(|machine| machine.stream().is_loading())?;
+    pub(crate) async fn trim_by_age(&self) -> Result<i64> {
+        let age_ms =
+            self.log.context.image.borrow().subject_stream(&self.log.queue).and_then(|stream| stream.limits.age_ms);
+        let is_loading = self.log.machine(|machine| machine.stream().is_loading())?;
         let Some(age_ms) = age_ms.filter(|_| !is_loading) else { return Ok(i64::MAX) };
-        let start = handle.machine(PartitionMachine::log_start)?;
-        let from = start.max(handle.of_named.cache().aged_below);
-        let Some(oldest_ms) = self.0.log.timestamp_at(&handle.local, from).await.map_err(|_| CallError::Retry)? else {
+        let start = self.log.machine(PartitionMachine::log_start)?;
+        let from = start.max(self.cache.lock().aged_below);
+        let Some(oldest_ms) =
+            self.log.context.log().timestamp_at(&self.log.local, from).await.map_err(|_| CallError::Retry)?
+        else {
             return Ok(i64::MAX);
         };
-        let kept_ms = self.clock().wall_ms().saturating_sub(age_ms);
+        let kept_ms = self.log.wall_ms().saturating_sub(age_ms);
         if oldest_ms >= kept_ms {
             return Ok(oldest_ms - kept_ms + 1);
         }
 
-        let needed = handle.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
-        let before = self.locate(handle, RangeBound::TimeMs(kept_ms)).await?.min(needed);
+        let needed = self.log.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
+        let before = self.locate(RangeBound::TimeMs(kept_ms)).await?.min(needed);
         if before <= from {
             return Ok(i64::MAX);
         }
-        let is_plain_prefix = handle.machine(|machine| {
+        let is_plain_prefix = self.log.machine(|machine| {
             let stream = machine.stream();
             stream.limits().marker_ttl_ms.is_none() && stream.never_expiring(start..before).next().is_none()
         })?;
         if is_plain_prefix {
-            handle.of_named.turns.run(Command::Trim { before }).await?;
+            self.log.proposals.run(Command::Trim { before }).await?;
         } else {
-            Box::pin(self.evict_aged(handle, from..before)).await?;
+            Box::pin(self.evict_aged(from..before)).await?;
         }
         Ok(0)
     }
 
     /// Removes the first records of `aged` that may expire, behind their markers.
-    async fn evict_aged(&self, handle: &Handle, mut aged: Range<i64>) -> Result<()> {
+    async fn evict_aged(&self, mut aged: Range<i64>) -> Result<()> {
         let until = Instant::now() + EVICTION_TIMEOUT;
         while !aged.is_empty() && Instant::now() < until {
-            let (expiring, end) = handle.machine(|machine| first_expiring(machine, &aged))?;
-            let _alone = self.mark(handle, &expiring).await?;
+            let (expiring, end) = self.log.machine(|machine| first_expiring(machine, &aged))?;
+            let _alone = self.mark(&expiring).await?;
             if !expiring.is_empty() {
                 let ranges = Ranges::of(expiring.iter().map(|offset| (*offset, offset + 1)));
-                handle.of_named.turns.run(Command::Evict(ranges)).await?;
+                self.log.proposals.run(Command::Evict(ranges)).await?;
             }
 
             aged.start = end;
-            let mut cache = handle.of_named.cache();
+            let mut cache = self.cache.lock();
             cache.aged_below = cache.aged_below.max(end);
         }
         Ok(())

@@ -1,0 +1,174 @@
+//! What all delivery components of a node share: access to logs and to the cluster, the supervisor's work queue, and
+//! the transport for requests between gateways and leaders.
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use model::controller::Image;
+use model::controller::topology::Queue;
+use model::cursor::ackset::AckSet;
+use model::{GroupId, NodeId};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::key_order::budget::KeyPlaces;
+use super::queue::now::Now;
+use super::records::RecordReader;
+use crate::base::Base;
+use crate::cluster::Cluster;
+use crate::log::Log;
+use crate::peer::link::Failure;
+use crate::router::LocalPartition;
+use crate::rpc::queues::{Request, Response};
+
+/// The one cursor of a queue.
+pub(crate) const CURSOR: u32 = 0;
+
+/// A response, and the parts of its frame.
+pub(crate) type Served = BoxFuture<'static, (Response, Vec<Bytes>)>;
+type Answer = BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>>;
+
+/// What the keeper is asked to do.
+pub(crate) enum Work {
+    Run(BoxFuture<'static, ()>),
+    /// Serve a partition that has no queue, since a gateway has asked for it.
+    Serve(GroupId),
+}
+
+/// Serves the requests that arrive at this node, including those that the node sends to itself.
+pub(crate) trait RequestHandler: Send + Sync {
+    fn serve_request(&self, from: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Served;
+}
+
+/// The services of this node that every delivery component uses. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct DeliveryContext(Arc<Inner>);
+
+struct Inner {
+    log: Log,
+    cluster: Cluster,
+    session: u64,
+    records: RecordReader,
+    key_places: KeyPlaces,
+    /// Weak, because the handler owns components that hold this context.
+    handler: Weak<dyn RequestHandler>,
+    work: mpsc::UnboundedSender<Work>,
+}
+
+impl Deref for DeliveryContext {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.log
+    }
+}
+
+impl DeliveryContext {
+    /// Returns the context, and the receiver from which the supervisor takes its work.
+    pub(crate) fn new(
+        log: Log,
+        cluster: Cluster,
+        handler: Weak<dyn RequestHandler>,
+    ) -> (Self, mpsc::UnboundedReceiver<Work>) {
+        let (work, receiver) = mpsc::unbounded_channel();
+        let session = rand::random();
+        let records = RecordReader::new(log.clone());
+        let inner = Inner { log, cluster, session, records, key_places: KeyPlaces::default(), handler, work };
+        (Self(Arc::new(inner)), receiver)
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        &self.0.log
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.0.cluster
+    }
+
+    /// A random number that distinguishes this run of the node from earlier runs.
+    pub(crate) fn session(&self) -> u64 {
+        self.0.session
+    }
+
+    pub(crate) fn records(&self) -> &RecordReader {
+        &self.0.records
+    }
+
+    pub(crate) fn key_places(&self) -> &KeyPlaces {
+        &self.0.key_places
+    }
+
+    /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
+    /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
+    pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let _stopping = self.0.work.send(Work::Run(self.tasks.finite(name, work)));
+    }
+
+    /// Asks the supervisor to start the loops of a partition that has no queue.
+    pub(crate) fn start_serving(&self, group: GroupId) {
+        let _stopping = self.0.work.send(Work::Serve(group));
+    }
+
+    /// Sends a request about the log of `group`, to this node too.
+    pub(crate) fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Answer {
+        if to == self.node_id() {
+            let Some(handler) = self.0.handler.upgrade() else {
+                return Box::pin(ready(Ok((Response::NotHere, Vec::new()))));
+            };
+            return Box::pin(handler.serve_request(to, group, request, parts).map(Ok));
+        }
+        let answer = self.peers.queue(to, group, request.encode(), parts);
+        Box::pin(async move {
+            let (head, parts) = answer.await?;
+            let response = Response::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
+            Ok((response, parts))
+        })
+    }
+
+    /// Whether the queue does not exist any more, as far as this node knows.
+    pub(crate) fn is_over(&self, queue: &Queue) -> bool {
+        is_deleted(&self.image.borrow(), queue)
+    }
+
+    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
+    /// does.
+    pub(crate) async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
+        timeout(within, self.deleted(queue)).await.unwrap_or(false)
+    }
+
+    /// Waits until the image shows the queue as deleted. False if the node stops first.
+    pub(crate) async fn deleted(&self, queue: &Queue) -> bool {
+        let mut image = self.image.clone();
+        image.wait_for(|image| is_deleted(image, queue)).await.is_ok()
+    }
+
+    /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
+    pub(crate) fn speaks_for(&self, local: &LocalPartition) -> bool {
+        local.raft().knows_end()
+            && self.router.leads_on(local)
+            && self.leader(local.group()).node == Some(self.node_id())
+    }
+
+    pub(crate) fn queue_now(&self) -> Now {
+        let steady = i64::try_from(self.clock().monotonic().as_millis()).unwrap_or(i64::MAX);
+        Now { wall: self.clock().wall_ms(), steady }
+    }
+
+    /// Reads the cursor of a queue as its replica here has it, for operators.
+    pub(crate) fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
+        let local = self.router.local(group)?;
+        local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
+    }
+}
+
+fn is_deleted(image: &Image, queue: &Queue) -> bool {
+    if queue.is_partition() {
+        return image.topic_by_id(queue.topic).is_none();
+    }
+    // A stream may follow a queue in a topic that is older than both.
+    let known = image.queue_of_topic(queue.topic);
+    known.is_none_or(|known| known.partition_group != queue.partition_group || known.is_stream() != queue.is_stream())
+}

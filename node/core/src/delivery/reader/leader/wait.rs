@@ -1,0 +1,49 @@
+//! Answers a gateway's long poll with the subjects that were written and the readers that have ended.
+use std::collections::BTreeSet;
+
+use model::partition::PartitionMachine;
+use tokio::time::timeout;
+
+use super::ReaderLeader;
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::proposals::Result;
+use crate::delivery::served_log::WAIT;
+use crate::rpc::streams::{CallError, RangeBound, ReadRange, ReadersMark, ReadersNews};
+
+/// A gateway that is so many records behind wakes all its readers, rather than learn each subject.
+const BEHIND_MAX: i64 = 16 * PAGE_MAX as i64;
+
+impl ReaderLeader {
+    /// Waits until the log has grown or a reader has ended. A gateway's first call is answered at once.
+    pub(super) async fn news(&self, seen: Option<ReadersMark>, with_subjects: bool) -> Result<ReadersNews> {
+        let mut pulses = self.log.local.news();
+        let waiting =
+            async { while self.log.is_open() && self.readers_mark().ok() == seen && pulses.changed().await.is_ok() {} };
+        let _or_no_news = timeout(WAIT, waiting).await;
+        if !self.log.is_open() {
+            return Err(CallError::Retry);
+        }
+
+        let mark = self.readers_mark()?;
+        let for_all = ReadersNews { seen: mark, subjects: None, ended: Vec::new() };
+        let Some(seen) = seen.filter(|seen| seen.epoch == mark.epoch) else { return Ok(for_all) };
+        let Some(ended) = self.roster().ended_after(seen.ended) else { return Ok(for_all) };
+        if mark.next <= seen.next {
+            return Ok(ReadersNews { seen: mark, subjects: Some(Vec::new()), ended });
+        }
+        if !with_subjects || mark.next - seen.next > BEHIND_MAX {
+            return Ok(for_all);
+        }
+
+        let page = self.stream.read_here(ReadRange::tail(RangeBound::Offset(seen.next), PAGE_MAX)).await?;
+        let subjects: BTreeSet<_> = page.entries.iter().map(|entry| entry.subject(&self.log.queue.name)).collect();
+        let subjects = Some(subjects.into_iter().map(String::from).collect());
+        Ok(ReadersNews { seen: ReadersMark { next: page.rest.start, ..mark }, subjects, ended })
+    }
+
+    fn readers_mark(&self) -> Result<ReadersMark> {
+        let next = self.log.machine(PartitionMachine::last_stable_offset)?;
+        let mut roster = self.roster();
+        Ok(ReadersMark { epoch: *roster.epoch.get_or_insert_with(rand::random), next, ended: roster.ended_count })
+    }
+}
