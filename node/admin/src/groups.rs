@@ -107,7 +107,8 @@ pub async fn reset_group(
     InBody(wanted): InBody<GroupReset>,
 ) -> Result<Json<Vec<OffsetMove>>, Problem> {
     let GroupReset { position, topic, partitions, dry_run } = wanted;
-    let position = Whence::parse(&position, rooms.clock().wall_ms()).map_err(Problem::unprocessable)?;
+    let position =
+        Whence::parse(&position, rooms.clock().wall_ms()).map_err(|error| Problem::unprocessable(error.to_string()))?;
     let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
     let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
     Ok(Json(rooms.shares.reset_group(&caller, reset).await?))

@@ -211,7 +211,7 @@ pub async fn record(
 
 fn position(rooms: &Rooms, text: Option<&str>, default: SeekTo) -> Result<Whence, Problem> {
     let Some(text) = text else { return Ok(Whence::At(default)) };
-    Whence::parse(text, rooms.clock().wall_ms()).map_err(Problem::bad_request)
+    Whence::parse(text, rooms.clock().wall_ms()).map_err(|error| Problem::bad_request(error.to_string()))
 }
 
 impl From<LogState> for LeaderReport {

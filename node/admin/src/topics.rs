@@ -86,7 +86,7 @@ pub fn find(rooms: &Rooms, name: &str) -> Result<Arc<Topic>, Problem> {
 
 fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
     for (key, value) in &mut configs {
-        *value = kafka_setting(key, value, drop).map_err(Problem::unprocessable)?;
+        *value = kafka_setting(key, value, drop).map_err(|error| Problem::unprocessable(error.to_string()))?;
     }
     Ok(configs)
 }

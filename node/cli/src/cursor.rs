@@ -249,7 +249,7 @@ async fn redrive(at: At<'_>, which: Which, limit: u64, dry_run: bool) -> anyhow:
 }
 
 fn position(whence: Whence) -> anyhow::Result<SeekTo> {
-    whence.in_cursor().map_err(anyhow::Error::msg)
+    Ok(whence.in_cursor()?)
 }
 
 fn shown(rules: &BTreeMap<String, String>) -> String {

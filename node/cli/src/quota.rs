@@ -128,7 +128,7 @@ async fn set(address: &str, format: Format, entity: QuotaEntity, typed: Vec<(Str
 
     let mut values: Vec<(String, f64)> = Vec::new();
     for (key, text) in typed {
-        let number = kafka_setting(&key, text.trim_end_matches("/s"), drop).map_err(anyhow::Error::msg)?;
+        let number = kafka_setting(&key, text.trim_end_matches("/s"), drop)?;
         let number: f64 = number.parse().map_err(|_| anyhow!("{key}: a number is expected, not \"{text}\""))?;
         ensure!(number.is_sign_positive(), "{key} cannot be negative: `flotilla quota rm` removes a quota");
         values.push((key, number));

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use node_core::config::units::{SECONDS, SeekTo, Whence, rounded_duration, since_1970};
+use node_core::config::units::{SECONDS, SeekTo, TimeError, Whence, rounded_duration, since_1970};
 use node_core::seams::{Clock, SystemClock};
 
 use super::output::{counted, time};
 use crate::client::{Client, Offsets};
 
 /// Reads a position; the error says what is expected.
-pub fn whence(text: &str) -> Result<Whence, String> {
+pub fn whence(text: &str) -> Result<Whence, TimeError> {
     Whence::parse(text, SystemClock::new().wall_ms())
 }
 

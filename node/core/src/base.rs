@@ -29,7 +29,7 @@ pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use error::{Error, Leader};
 pub(crate) use pace::Pace;
-pub use pattern::Pattern;
+pub use pattern::{Pattern, PatternError};
 pub use policies::{Policies, SPARED_BY_POLICY};
 pub use shared_bytes::{SharedBytes, SharedPool};
 

@@ -3,6 +3,7 @@
 //! Never reads anything itself.
 mod archive;
 pub mod compare;
+pub mod error;
 pub mod kafka_extra;
 pub mod keys;
 pub mod load;

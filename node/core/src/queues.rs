@@ -43,7 +43,7 @@ pub use restore::{NotRestored, RestorePlan, RestoreRequest};
 pub use rules::Rules;
 pub use streams::KeyError;
 pub use topology::{
-    ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
+    ArgumentError, ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
     ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, STREAM_IN_NAME_ONLY,
     Scalar, StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
 };

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use node_core::archive::PointName;
-use node_core::config::units::{parse_time, rounded_duration};
+use node_core::config::units::{TimeError, parse_time, rounded_duration};
 use node_core::seams::{Clock, SystemClock};
 
 /// Reads `--at` as milliseconds since 1970.
-pub fn moment(text: &str) -> Result<i64, String> {
+pub fn moment(text: &str) -> Result<i64, TimeError> {
     let expected = "expected an age such as 2h, or a time such as 2026-01-31T12:00:00Z";
     parse_time(text.trim(), SystemClock::new().wall_ms(), expected)
 }

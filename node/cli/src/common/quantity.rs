@@ -8,13 +8,13 @@ use super::output::note;
 /// Kafka's settings with their units resolved.
 pub fn kafka_settings(mut settings: Vec<(String, String)>) -> anyhow::Result<Vec<(String, String)>> {
     for (key, value) in &mut settings {
-        *value = kafka_setting(key, value, note).map_err(anyhow::Error::msg)?;
+        *value = kafka_setting(key, value, note)?;
     }
     Ok(settings)
 }
 
 pub fn arguments(owner: ArgumentsOf, typed: Vec<(String, String)>) -> anyhow::Result<Values> {
-    owner.read(typed, note).map_err(anyhow::Error::msg)
+    Ok(owner.read(typed, note)?)
 }
 
 /// Splits `key=value`.

@@ -170,7 +170,7 @@ pub async fn trim(at: At<'_>, name: &str, force: bool) -> anyhow::Result<()> {
 }
 
 pub async fn seek(at: At<'_>, seek: Seek) -> anyhow::Result<()> {
-    let to = seek.to.in_queue().map_err(anyhow::Error::msg)?;
+    let to = seek.to.in_queue()?;
     let changed = change(at, &path(&seek.name, "seek"), &json!({ "vhost": at.vhost, "to": to })).await;
     let QueueChange { before, after, changed } = changed.map_err(|error| anyhow!("{error:#}{}", hint(seek.to)))?;
     note(format!("moved {} to {}", seek.name, understood(seek.to)));

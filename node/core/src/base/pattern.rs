@@ -8,6 +8,17 @@ const LOOK_AROUNDS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];
 /// The look-arounds that are understood, for a refusal.
 const FORMS: &str = "^text(?!a)b, ^text(?=a)b, a(?<!b)$, a(?<=b)$ and ^((?!a).)*$";
 
+/// Why a pattern cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+pub enum PatternError {
+    #[error("a pattern must be at most {bytes_max} bytes long")]
+    TooLong { bytes_max: usize },
+    #[error("look-around is supported only in the forms {FORMS}")]
+    UnsupportedLookAround,
+    #[error(transparent)]
+    Regex(regex::Error),
+}
+
 /// A compiled pattern: each expression with whether a name has to match it.
 #[derive(Clone)]
 pub struct Pattern(Vec<(Regex, bool)>);
@@ -15,16 +26,16 @@ pub struct Pattern(Vec<(Regex, bool)>);
 impl Pattern {
     /// # Errors
     /// The text is no regular expression, is longer than `bytes_max`, or has a look-around that is not in `FORMS`.
-    pub fn new(text: &str, bytes_max: usize) -> Result<Self, String> {
+    pub fn new(text: &str, bytes_max: usize) -> Result<Self, PatternError> {
         if text.len() > bytes_max {
-            return Err(format!("a pattern must be at most {bytes_max} bytes long"));
+            return Err(PatternError::TooLong { bytes_max });
         }
         match compile(text) {
             Ok(plain) => Ok(Self(vec![(plain, true)])),
-            Err(_) if LOOK_AROUNDS.iter().any(|opening| text.contains(opening)) => Self::nowhere(text)
-                .or_else(|| Self::anchored(text))
-                .ok_or_else(|| format!("look-around is supported only in the forms {FORMS}")),
-            Err(error) => Err(error.to_string()),
+            Err(_) if LOOK_AROUNDS.iter().any(|opening| text.contains(opening)) => {
+                Self::nowhere(text).or_else(|| Self::anchored(text)).ok_or(PatternError::UnsupportedLookAround)
+            }
+            Err(error) => Err(PatternError::Regex(error)),
         }
     }
 
@@ -120,7 +131,7 @@ mod tests {
     fn other_look_arounds_are_refused_rather_than_misread() {
         for text in ["a(?!b)", "^a*(?!b)", "^(?!a)b|c", "^a(?!b)?", "a|b(?<!c)$", "(?i)a(?<!b)$", "(?<!a)(b)$", "^(?!a"]
         {
-            assert!(Pattern::new(text, 255).is_err_and(|why| why.contains(FORMS)), "{text}");
+            assert!(Pattern::new(text, 255).is_err_and(|why| why.to_string().contains(FORMS)), "{text}");
         }
     }
 

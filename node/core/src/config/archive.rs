@@ -5,10 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use super::error::{ArchivePlaceError, NO_PASSWORD, SettingError};
 use super::units::{Raw, Setting};
-
-const NO_PASSWORD: &str =
-    "must not contain a user name, password or query string: put the access key into archive.credentials_file";
 
 /// The default has no place.
 #[derive(Clone, Debug, Default)]
@@ -70,20 +68,25 @@ impl FromStr for ArchivePlace {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || "expected a directory or s3://bucket/prefix".to_owned();
+        Self::parse(text).map_err(|error| error.to_string())
+    }
+}
+
+impl ArchivePlace {
+    fn parse(text: &str) -> Result<Self, ArchivePlaceError> {
         // A mistyped URL must not become a folder on the disk that the archive is meant to outlive.
         let is_url = text.split('/').next().is_some_and(|first| first.contains(':'));
         if !is_url {
-            return if text.is_empty() { Err(expected()) } else { Ok(Self::Folder(text.into())) };
+            return if text.is_empty() { Err(ArchivePlaceError::Malformed) } else { Ok(Self::Folder(text.into())) };
         }
         if may_hold_secret(text) {
-            return Err(format!("the archive location {NO_PASSWORD}"));
+            return Err(ArchivePlaceError::ContainsCredentials);
         }
 
-        let path = text.strip_prefix("s3://").ok_or_else(expected)?.trim_end_matches('/');
+        let path = text.strip_prefix("s3://").ok_or(ArchivePlaceError::Malformed)?.trim_end_matches('/');
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         if bucket.contains(':') || path.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-            return Err(expected());
+            return Err(ArchivePlaceError::Malformed);
         }
         Ok(Self::Bucket { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -100,8 +103,8 @@ impl fmt::Display for ArchivePlace {
 }
 
 impl Setting for ArchivePlace {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        String::read(raw)?.parse()
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        Ok(Self::parse(&String::from_raw(raw)?)?)
     }
 
     fn show(&self) -> String {

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use super::Listener;
+use super::error::{ListenerNameError, SettingError};
 use super::units::{HostPort, Raw, Setting};
 
 /// A node also registers its listeners for Kafka, peers, HTTP, AMQP, Redis and NATS.
@@ -61,24 +62,21 @@ pub struct Named<T> {
 }
 
 impl<T: Setting> Setting for Named<T> {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        let text = String::read(raw)?;
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        let text = String::from_raw(raw)?;
         let Some((name, address)) = text.split_once("://") else {
-            return Err(format!("expected \"name://host:port\", not \"{text}\""));
+            return Err(SettingError::unexpected("\"name://host:port\"", &text));
         };
 
         let name = name.to_ascii_lowercase();
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(format!("the name in \"{text}\" must have 1 to {NAME_BYTES_MAX} letters, digits, - or _"));
+            return Err(ListenerNameError::Malformed { text, bytes_max: NAME_BYTES_MAX }.into());
         }
         if SECURITY_PROTOCOLS.contains(&name.as_str()) {
-            return Err(format!(
-                "the listener name in \"{text}\" must not be a security protocol, because the same TLS and \
-                 authentication settings apply to all listeners; choose a name such as \"external\""
-            ));
+            return Err(ListenerNameError::SecurityProtocol { text }.into());
         }
-        Ok(Self { name, address: T::read(&Raw::Text(address.to_owned()))? })
+        Ok(Self { name, address: T::from_raw(&Raw::Text(address.to_owned()))? })
     }
 
     fn show(&self) -> String {

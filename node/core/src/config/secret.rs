@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::error::SettingError;
 use super::units::{Raw, Setting};
 
 /// A password, a token, or what the nodes of one cluster share; empty when there is none.
@@ -39,8 +40,8 @@ impl fmt::Debug for Secret {
 }
 
 impl Setting for Secret {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        String::read(raw).map(|text| Self::new(&text)).map_err(|_| "expected a single string".to_owned())
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        String::from_raw(raw).map(|text| Self::new(&text)).map_err(|_| SettingError::SecretIsList)
     }
 
     /// Always empty, so that what is printed may be shared.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Secret;
+use super::error::SettingError;
 use super::units::{Raw, Setting};
 
 /// The default has no certificate files and no fixed token.
@@ -70,11 +71,11 @@ impl UserFrom {
 }
 
 impl Setting for UserFrom {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        let word = String::read(raw)?;
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        let word = String::from_raw(raw)?;
         let found =
             [Self::CommonName, Self::AlternativeName, Self::Subject].into_iter().find(|part| part.word() == word);
-        found.ok_or_else(|| format!("expected cn, san or subject, not \"{word}\""))
+        found.ok_or_else(|| SettingError::unexpected("cn, san or subject", &word))
     }
 
     fn show(&self) -> String {

@@ -11,10 +11,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::error::{SettingError, SizeError};
+
 pub use duration::{duration_in_words, parse_duration, rounded_duration, show_duration};
-pub use position::{PastEnd, SeekTo, Whence};
-pub use quantity::{Unit, kafka_setting, show_quota};
-pub use time::{SECONDS, parse_time, since_1970};
+pub use position::{NegativeOffset, PastEnd, SeekTo, Whence};
+pub use quantity::{QuantityError, Unit, kafka_setting, show_quota};
+pub use time::{SECONDS, TimeError, parse_time, since_1970};
 
 /// A value as found in a source, before its meaning is known.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,10 +28,10 @@ pub enum Raw {
 }
 
 impl Raw {
-    fn text(&self) -> Result<&str, String> {
+    fn text(&self) -> Result<&str, SettingError> {
         match self {
             Self::Text(text) => Ok(text.trim()),
-            Self::List(_) => Err("expected a single value, not a list".to_owned()),
+            Self::List(_) => Err(SettingError::UnexpectedList),
         }
     }
 }
@@ -37,7 +39,11 @@ impl Raw {
 /// A type a setting can have.
 pub trait Setting: Sized {
     /// Reads a value; the error says what is expected.
-    fn read(raw: &Raw) -> Result<Self, String>;
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError>;
+    /// Like [`Self::from_raw`], with the error as text. Programs that embed a node rely on this signature.
+    fn read(raw: &Raw) -> Result<Self, String> {
+        Self::from_raw(raw).map_err(|error| error.to_string())
+    }
     /// The value as a TOML literal.
     fn show(&self) -> String;
 }
@@ -99,7 +105,13 @@ impl std::str::FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("expected a size such as \"64 MiB\", not \"{text}\"");
+        Self::parse(text).map_err(|error| error.to_string())
+    }
+}
+
+impl ByteSize {
+    fn parse(text: &str) -> Result<Self, SizeError> {
+        let expected = || SizeError::Malformed { text: text.to_owned() };
         let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
         let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
             "" | "b" | "bytes" => 1,
@@ -116,13 +128,11 @@ impl std::str::FromStr for ByteSize {
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         // In much of the world "1.500 MB" is fifteen hundred.
         if decimals.len() > if factor == 1 { 0 } else { 2 } {
-            return Err(format!(
-                "\"{text}\" is ambiguous, because the dot could be a thousands separator: write the size without a dot"
-            ));
+            return Err(SizeError::AmbiguousDot { text: text.to_owned() });
         }
         let digits: u64 = format!("{whole}{decimals}").parse().map_err(|_| expected())?;
         let bytes = u128::from(digits) * factor / 10_u128.pow(decimals.len() as u32);
-        u64::try_from(bytes).map(Self).map_err(|_| format!("\"{text}\" is too large"))
+        u64::try_from(bytes).map(Self).map_err(|_| SizeError::TooLarge { text: text.to_owned() })
     }
 }
 
@@ -149,7 +159,13 @@ impl std::str::FromStr for HostPort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("expected \"host:port\", not \"{text}\"");
+        Self::parse(text).map_err(|error| error.to_string())
+    }
+}
+
+impl HostPort {
+    fn parse(text: &str) -> Result<Self, SettingError> {
+        let expected = || SettingError::unexpected("\"host:port\"", text);
         let (host, port) = text.rsplit_once(':').ok_or_else(expected)?;
         let host = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(host);
         let port: u16 = port.parse().map_err(|_| expected())?;
@@ -174,7 +190,7 @@ fn quote(text: &str) -> String {
 }
 
 impl Setting for String {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         raw.text().map(str::to_owned)
     }
     fn show(&self) -> String {
@@ -183,9 +199,9 @@ impl Setting for String {
 }
 
 impl Setting for PathBuf {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         match raw.text()? {
-            "" => Err("the path must not be empty".to_owned()),
+            "" => Err(SettingError::EmptyPath),
             path => Ok(Self::from(path)),
         }
     }
@@ -196,9 +212,9 @@ impl Setting for PathBuf {
 
 macro_rules! whole_numbers {
     ($($number:ty),+) => {$(impl Setting for $number {
-        fn read(raw: &Raw) -> Result<Self, String> {
+        fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
             let text = raw.text()?;
-            text.parse().map_err(|_| format!("expected a whole number of 0 or more, not \"{text}\""))
+            text.parse().map_err(|_| SettingError::unexpected("a whole number of 0 or more", text))
         }
         fn show(&self) -> String {
             self.to_string()
@@ -208,9 +224,9 @@ macro_rules! whole_numbers {
 whole_numbers!(u32, usize);
 
 impl Setting for bool {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         let text = raw.text()?;
-        text.parse().map_err(|_| format!("expected true or false, not \"{text}\""))
+        text.parse().map_err(|_| SettingError::unexpected("true or false", text))
     }
     fn show(&self) -> String {
         self.to_string()
@@ -218,9 +234,9 @@ impl Setting for bool {
 }
 
 impl Setting for SocketAddr {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         let text = raw.text()?;
-        text.parse().map_err(|_| format!("expected an address such as \"127.0.0.1:9092\", not \"{text}\""))
+        text.parse().map_err(|_| SettingError::unexpected("an address such as \"127.0.0.1:9092\"", text))
     }
     fn show(&self) -> String {
         quote(&self.to_string())
@@ -228,8 +244,8 @@ impl Setting for SocketAddr {
 }
 
 impl Setting for ByteSize {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        raw.text()?.parse()
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        Ok(Self::parse(raw.text()?)?)
     }
     fn show(&self) -> String {
         quote(&self.to_string())
@@ -237,8 +253,8 @@ impl Setting for ByteSize {
 }
 
 impl Setting for Duration {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        parse_duration(raw.text()?)
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        Ok(duration::read_duration(raw.text()?)?)
     }
     fn show(&self) -> String {
         quote(&show_duration(*self))
@@ -246,8 +262,8 @@ impl Setting for Duration {
 }
 
 impl Setting for HostPort {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        raw.text()?.parse()
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        Self::parse(raw.text()?)
     }
     fn show(&self) -> String {
         quote(&self.to_string())
@@ -255,11 +271,11 @@ impl Setting for HostPort {
 }
 
 impl Setting for LogFormat {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         match raw.text()? {
             "human" => Ok(Self::Human),
             "json" => Ok(Self::Json),
-            other => Err(format!("expected \"human\" or \"json\", not \"{other}\"")),
+            other => Err(SettingError::unexpected("\"human\" or \"json\"", other)),
         }
     }
     fn show(&self) -> String {
@@ -269,8 +285,8 @@ impl Setting for LogFormat {
 
 /// An empty text is "not set".
 impl<T: Setting> Setting for Option<T> {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        if raw.text()?.is_empty() { Ok(None) } else { T::read(raw).map(Some) }
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        if raw.text()?.is_empty() { Ok(None) } else { T::from_raw(raw).map(Some) }
     }
     fn show(&self) -> String {
         self.as_ref().map_or_else(|| "\"\"".to_owned(), T::show)
@@ -279,14 +295,14 @@ impl<T: Setting> Setting for Option<T> {
 
 /// A list, or one text with commas (environment, flags).
 impl<T: Setting> Setting for Vec<T> {
-    fn read(raw: &Raw) -> Result<Self, String> {
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
         let items: Vec<String> = match raw {
             Raw::List(items) => items.clone(),
             Raw::Text(text) => {
                 text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
             }
         };
-        items.into_iter().map(|item| T::read(&Raw::Text(item))).collect()
+        items.into_iter().map(|item| T::from_raw(&Raw::Text(item))).collect()
     }
     fn show(&self) -> String {
         format!("[{}]", self.iter().map(T::show).collect::<Vec<_>>().join(", "))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
 use super::Secret;
+use super::error::SettingError;
 use super::units::{Raw, Setting};
 
 /// Name and password of the default user, who exists only if no user is configured, and only on loopback.
@@ -62,11 +63,11 @@ impl fmt::Debug for User {
 }
 
 impl Setting for User {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        let text = String::read(raw)?;
-        let (name, password) = text.split_once(':').ok_or("each user must have the form name:password")?;
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        let text = String::from_raw(raw)?;
+        let (name, password) = text.split_once(':').ok_or(SettingError::MalformedUser)?;
         if name.is_empty() || password.is_empty() {
-            return Err("a user's name and password must not be empty".to_owned());
+            return Err(SettingError::EmptyCredentials);
         }
         Ok(Self { name: name.to_owned(), password: Secret::new(password) })
     }
@@ -77,8 +78,8 @@ impl Setting for User {
 }
 
 impl Setting for Users {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        Vec::read(raw).map(|users: Vec<User>| Self(users.into()))
+    fn from_raw(raw: &Raw) -> Result<Self, SettingError> {
+        Vec::from_raw(raw).map(|users: Vec<User>| Self(users.into()))
     }
 
     /// Always empty, so that what is printed may be shared.

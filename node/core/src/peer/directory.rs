@@ -34,6 +34,33 @@ pub enum PeerRejection {
     Forked(String),
 }
 
+/// Why a node is not accepted as a member. The node receives the text in a [`PeerRejection::Stranger`].
+#[derive(Debug, thiserror::Error)]
+enum MembershipError {
+    #[error("node {} supports peer formats {} to {}, but node {} supports {} to {}: upgrade to an intermediate \
+         version first",
+        .node, .theirs.oldest, .theirs.newest, .local, .ours.oldest, .ours.newest)]
+    NoCommonFormat { node: NodeId, theirs: Formats, local: NodeId, ours: Formats },
+    #[error(
+        "the cluster uses storage.version {level}, but node {node} supports only versions up to {supported}: \
+         upgrade Flotilla on that node"
+    )]
+    StorageTooOld { node: NodeId, level: i16, supported: i16 },
+    #[error("node {node} belongs to cluster {theirs}, but this is cluster {ours}")]
+    OtherCluster { node: NodeId, theirs: String, ours: String },
+    #[error("two nodes use node id {node}: every node needs its own id")]
+    DuplicateId { node: NodeId },
+    #[error("node {local} has not joined a cluster yet")]
+    NotJoined { local: NodeId },
+    #[error(
+        "node {node} is registered with data directory id {store}, not {presented}: its data directory was wiped or \
+         replaced"
+    )]
+    OtherStore { node: NodeId, store: StoreId, presented: StoreId },
+    #[error("node {node} is not registered in this cluster yet")]
+    NotRegistered { node: NodeId },
+}
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
@@ -204,7 +231,7 @@ impl Directory {
     pub(super) async fn outgrown(&self, hello: &Hello) -> String {
         let mut storage = self.storage.subscribe();
         let level = storage.wait_for(|level| *level > hello.formats.storage).await.map_or(0, |level| *level);
-        too_old(hello, level)
+        too_old(hello, level).to_string()
     }
 
     pub(super) fn secret(&self) -> &Secret {
@@ -417,17 +444,13 @@ impl Directory {
         if run.is_some_and(|run| run.is_lost_in(starts)) && !planted::is(Bug::ForkUnnoticed) {
             return Err(PeerRejection::Forked(forked(hello.node, self.me.0)));
         }
-        self.belongs(&known, hello).map_err(PeerRejection::Stranger)
+        self.belongs(&known, hello).map_err(|error| PeerRejection::Stranger(error.to_string()))
     }
 
-    fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), String> {
+    fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), MembershipError> {
         if self.formats.common(hello.formats).is_none() {
             let (theirs, ours) = (hello.formats, self.formats);
-            return Err(format!(
-                "node {} supports peer formats {} to {}, but node {} supports {} to {}: upgrade to an intermediate \
-                 version first",
-                hello.node, theirs.oldest, theirs.newest, self.me.0, ours.oldest, ours.newest
-            ));
+            return Err(MembershipError::NoCommonFormat { node: hello.node, theirs, local: self.me.0, ours });
         }
         let level = self.storage();
         if level > hello.formats.storage {
@@ -436,35 +459,27 @@ impl Directory {
         if let (Some(ours), Some(theirs)) = (&known.cluster, &hello.cluster)
             && ours != theirs
         {
-            return Err(format!("node {} belongs to cluster {theirs}, but this is cluster {ours}", hello.node));
+            return Err(MembershipError::OtherCluster { node: hello.node, theirs: theirs.clone(), ours: ours.clone() });
         }
         if hello.node == self.me.0 && hello.store != self.me.1 {
-            return Err(format!("two nodes use node id {}: every node needs its own id", hello.node));
+            return Err(MembershipError::DuplicateId { node: hello.node });
         }
         if hello.lane == Lane::Bootstrap {
             return Ok(());
         }
         if known.cluster.is_none() {
-            return Err(format!("node {} has not joined a cluster yet", self.me.0));
+            return Err(MembershipError::NotJoined { local: self.me.0 });
         }
         match known.members.get(&hello.node).map(|entry| entry.member.store) {
             Some(store) if store == hello.store => Ok(()),
-            Some(store) => Err(format!(
-                "node {} is registered with data directory id {store}, not {}: its data directory was wiped or \
-                 replaced",
-                hello.node, hello.store
-            )),
-            None => Err(format!("node {} is not registered in this cluster yet", hello.node)),
+            Some(store) => Err(MembershipError::OtherStore { node: hello.node, store, presented: hello.store }),
+            None => Err(MembershipError::NotRegistered { node: hello.node }),
         }
     }
 }
 
-fn too_old(hello: &Hello, level: i16) -> String {
-    format!(
-        "the cluster uses storage.version {level}, but node {} supports only versions up to {}: upgrade Flotilla on \
-         that node",
-        hello.node, hello.formats.storage
-    )
+fn too_old(hello: &Hello, level: i16) -> MembershipError {
+    MembershipError::StorageTooOld { node: hello.node, level, supported: hello.formats.storage }
 }
 
 /// The refusal of a restarted node whose disk is behind the sync position that it reported earlier.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use model::NodeId;
 use model::planted::{self, Bug};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use storage::runs::Start;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
@@ -50,7 +50,13 @@ impl OpeningFormat for Opening14 {
 }
 
 /// The called side's opening and proof, or why it does not speak this format.
-type Answer<O> = Result<(O, Proof), String>;
+type Answer<O> = Result<(O, Proof), FormatRejection>;
+
+/// The called node's description of an [`OtherFormat`]. Every peer format encodes it as a plain string.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{0}")]
+struct FormatRejection(String);
 
 /// Whether the caller may go on.
 type Verdict = Result<(), PeerRejection>;
@@ -60,6 +66,15 @@ const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret
 const RELAYED: &str =
     "peer authentication does not match the TLS session: a proxy or another device between the nodes intercepts TLS";
 pub const NO_SECRET: &str = "the cluster requires authentication, so all its nodes need cluster.secret";
+
+/// Why the other node's proof is rejected.
+#[derive(Debug, thiserror::Error)]
+enum ProofError {
+    #[error("{NO_SECRET}")]
+    SecretRequired,
+    #[error("{OTHER_SECRET}")]
+    WrongSecret,
+}
 
 /// The other side says hello in another peer format.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -110,9 +125,10 @@ async fn introduce<O: OpeningFormat>(
 ) -> io::Result<(Hello, Vec<Start>)> {
     let mine = O::of(directory, lane);
     write(io, O::FORMAT, &mine).await?;
-    let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|reason| refused(&reason))?;
+    let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|rejection| refused(&rejection.0))?;
     let mut covered = transcript(&mine, &theirs);
-    let their_secret = proven(directory, &proof, Side::Called, &covered).map_err(refused)?;
+    let their_secret =
+        proven(directory, &proof, Side::Called, &covered).map_err(|error| refused(&error.to_string()))?;
 
     let hello = Into::<Opening>::into(theirs).hello;
     if is_encrypted(directory, &hello, their_secret) {
@@ -137,14 +153,14 @@ async fn introduce<O: OpeningFormat>(
 }
 
 /// The secret that the other node has proven, or why it is refused.
-fn proven<'a>(directory: &'a Directory, proof: &Proof, side: Side, covered: &[u8]) -> Result<&'a Secret, &'static str> {
+fn proven<'a>(directory: &'a Directory, proof: &Proof, side: Side, covered: &[u8]) -> Result<&'a Secret, ProofError> {
     let holds = |secret: &&Secret| {
         proof.holds(secret, side, covered) || (side == Side::Caller && planted::is(Bug::ProofUnchecked))
     };
     match directory.accepted_secrets().iter().find(holds) {
-        Some(secret) if secret.is_empty() && directory.needs_secret() => Err(NO_SECRET),
+        Some(secret) if secret.is_empty() && directory.needs_secret() => Err(ProofError::SecretRequired),
         Some(secret) => Ok(secret),
-        None => Err(OTHER_SECRET),
+        None => Err(ProofError::WrongSecret),
     }
 }
 
@@ -178,7 +194,7 @@ pub async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello>
             HELLO if newest == HELLO => receive::<Opening>(io, directory, &body).await,
             theirs => {
                 let other = OtherFormat { theirs, ours: newest };
-                write(io, newest, &Answer::<Opening>::Err(other.to_string())).await?;
+                write(io, newest, &Answer::<Opening>::Err(FormatRejection(other.to_string()))).await?;
                 Err(io::Error::new(io::ErrorKind::Unsupported, other))
             }
         }
@@ -209,7 +225,7 @@ async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, openi
     let proof = read::<Proof>(io, O::FORMAT).await.map_err(hung_up)?;
     let verdict = match proven(directory, &proof, Side::Caller, &covered) {
         Ok(_) => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
-        Err(reason) => Err(PeerRejection::Stranger(reason.to_owned())),
+        Err(reason) => Err(PeerRejection::Stranger(reason.to_string())),
     };
     write::<Verdict>(io, O::FORMAT, &verdict).await?;
     verdict.map_err(|refusal| refused(&refusal.to_string()))?;

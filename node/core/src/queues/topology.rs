@@ -29,7 +29,7 @@ use crate::base::Error;
 use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
 
-pub use arguments::ArgumentsOf;
+pub use arguments::{ArgumentError, ArgumentsOf};
 pub use draft::{Declaration, Draft};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{

@@ -14,6 +14,19 @@ use crate::cluster::Cluster;
 const UNITS: [(&str, i64); 4] =
     [(".seconds", 1_000), (".minutes", 60_000), (".hours", 3_600_000), (".days", 86_400_000)];
 
+/// Why the value of a known key is rejected.
+#[derive(Debug, thiserror::Error)]
+enum IntakeError {
+    #[error(
+        "Invalid value {value} for configuration {key}: the value must not exceed the maximum request size \
+         of {most} bytes (limits.request_bytes_max in the node's config file)"
+    )]
+    ExceedsRequestSize { key: &'static str, value: String, most: usize },
+    /// [`Key::check`] rejects the value.
+    #[error("{reason}")]
+    FailedCheck { reason: String },
+}
+
 /// What the stored form of a config depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
@@ -48,7 +61,7 @@ impl ConfigIntake {
         let name = config::kept_name(name);
         let value = value.trim();
         let stored = match resource.key(name) {
-            Some(key) => self.value(key, value),
+            Some(key) => self.value(key, value).map_err(|error| error.to_string()),
             None => refusal(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
         };
         Ok((name.to_owned(), stored.map_err(|message| Error { code: Code::InvalidConfig, message })?))
@@ -78,15 +91,11 @@ impl ConfigIntake {
         !may_be_stored
     }
 
-    fn value(self, key: &Key, value: &str) -> Result<String, String> {
+    fn value(self, key: &Key, value: &str) -> Result<String, IntakeError> {
         let most = self.request_bytes_max;
         match key.name {
             "max.message.bytes" | "message.max.bytes" if value.parse::<usize>().is_ok_and(|bytes| bytes > most) => {
-                Err(format!(
-                    "Invalid value {value} for configuration {}: the value must not exceed the maximum request size \
-                     of {most} bytes (limits.request_bytes_max in the node's config file)",
-                    key.name
-                ))
+                Err(IntakeError::ExceedsRequestSize { key: key.name, value: value.to_owned(), most })
             }
             // Builds of the lower levels store no other codec.
             "compression.type" if !self.has_level3 && key.check(value).is_ok() => Ok("producer".to_owned()),
@@ -98,7 +107,7 @@ impl ConfigIntake {
                 let value = if key.kind == Kind::Boolean { value.to_ascii_lowercase() } else { value.to_owned() };
                 match key.check(&value) {
                     Err(_) if self.is_lenient && key.checked_from() == Some(Level::V5) => Ok(config::HIDDEN.to_owned()),
-                    checked => checked.map(|()| value),
+                    checked => checked.map(|()| value).map_err(|reason| IntakeError::FailedCheck { reason }),
                 }
             }
             name if key.kind == Kind::Boolean || name == "group.consumer.migration.policy" => {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
+use crate::config::error::DurationError;
+
 /// Symbol, word and milliseconds, the largest first.
 const UNITS: [(&str, &str, u128); 5] = [
     ("d", "day", 86_400_000),
@@ -16,10 +18,14 @@ const UNITS: [(&str, &str, u128); 5] = [
 
 /// Reads `250ms`, `5s`, `1h30m`, `1.5h`, `7 days`, `2w`, `PT5M`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let expected = || format!("expected a duration such as \"5s\" or \"250ms\", not \"{text}\"");
+    read_duration(text).map_err(|error| error.to_string())
+}
+
+pub(super) fn read_duration(text: &str) -> Result<Duration, DurationError> {
+    let expected = || DurationError::Malformed { text: text.to_owned() };
     let plain = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
     if text.trim_end().ends_with('M') && !plain.starts_with('p') {
-        return Err(format!("\"{text}\" could mean minutes or months: write min for minutes, or days such as 30d"));
+        return Err(DurationError::AmbiguousUnit { text: text.to_owned() });
     }
     // jiff would read a time of day as a duration, and "1,500s" as one and a half seconds.
     if plain.replace(", ", " ").contains([':', ',']) {
@@ -37,14 +43,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         Ok(signed) => signed,
         Err(_) => {
             let span: Span = plain.parse().map_err(|_| expected())?;
-            let uneven = |_| format!("months and years differ in length: write \"{text}\" in days, such as 30d");
+            let uneven = |_| DurationError::CalendarUnit { text: text.to_owned() };
             span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(uneven)?
         }
     };
     let duration = Duration::try_from(signed).map_err(|_| expected())?;
-    let millis = u64::try_from(duration.as_millis()).map_err(|_| format!("\"{text}\" is too large"))?;
+    let millis = u64::try_from(duration.as_millis()).map_err(|_| DurationError::TooLarge { text: text.to_owned() })?;
     if duration != Duration::from_millis(millis) {
-        return Err(format!("\"{text}\" is not a whole number of milliseconds"));
+        return Err(DurationError::TooPrecise { text: text.to_owned() });
     }
     Ok(duration)
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::time::{backwards, parse_time};
+use super::time::{TimeError, backwards, parse_time};
 
 const EXPECTED: &str = "expected earliest, latest, an offset, -5 for the last five records, a time ago such as 2h, \
     or a time such as 2026-01-31, 2026-01-31T12:00:00+01:00 or @ followed by Unix time in milliseconds";
@@ -41,9 +41,18 @@ pub struct PastEnd {
     end: i64,
 }
 
+/// A position that counts back from the end, for a target that does not support one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NegativeOffset {
+    #[error("negative offsets are not supported for a queue: specify an absolute offset, or a time such as 5m")]
+    Queue,
+    #[error("negative offsets are not supported for a cursor: specify an absolute offset, or a time such as 5m")]
+    Cursor,
+}
+
 impl Whence {
     /// Reads a position; the error says what is expected.
-    pub fn parse(text: &str, now_ms: i64) -> Result<Self, String> {
+    pub fn parse(text: &str, now_ms: i64) -> Result<Self, TimeError> {
         let text = text.trim();
         if let Some(Ok(count)) = backwards(text).map(str::parse) {
             return Ok(Self::Last(count));
@@ -60,20 +69,16 @@ impl Whence {
     }
 
     /// The position for a queue, whose last messages are not the last records of its log.
-    pub fn in_queue(self) -> Result<SeekTo, &'static str> {
+    pub fn in_queue(self) -> Result<SeekTo, NegativeOffset> {
         match self {
             Self::At(position) => Ok(position),
-            Self::Last(_) => {
-                Err("negative offsets are not supported for a queue: specify an absolute offset, or a time such as 5m")
-            }
+            Self::Last(_) => Err(NegativeOffset::Queue),
         }
     }
 
     /// The position for a named cursor, whose log may have removed records.
-    pub fn in_cursor(self) -> Result<SeekTo, &'static str> {
-        self.in_queue().map_err(
-            |_| "negative offsets are not supported for a cursor: specify an absolute offset, or a time such as 5m",
-        )
+    pub fn in_cursor(self) -> Result<SeekTo, NegativeOffset> {
+        self.in_queue().map_err(|_| NegativeOffset::Cursor)
     }
 
     /// Refuses an offset beyond `end`, the highest end among the logs of the topic or queue `name`.
@@ -114,7 +119,7 @@ mod tests {
             ("2h|2 hours|2 hours ago|-2h|last 2h|1h60m", at(NOW - 7_200_000)),
             ("@0", at(0)),
         ] {
-            forms.split('|').for_each(|form| assert_eq!(Whence::parse(form, NOW), Ok(meaning), "{form}"));
+            forms.split('|').for_each(|form| assert_eq!(Whence::parse(form, NOW).ok(), Some(meaning), "{form}"));
         }
     }
 
@@ -133,7 +138,7 @@ mod tests {
             let offset = jiff::tz::Offset::from_seconds(rng.random_range(-48..56) * 900).unwrap();
             for text in [time.display_with_offset(offset).to_string(), format!("{} {offset}", offset.to_datetime(time))]
             {
-                assert_eq!(Whence::parse(&text, NOW), Ok(at(time.as_millisecond())), "{text}");
+                assert_eq!(Whence::parse(&text, NOW).ok(), Some(at(time.as_millisecond())), "{text}");
             }
         }
     }

@@ -3,7 +3,20 @@
 
 use std::time::Duration;
 
-use super::{ByteSize, duration_in_words, parse_duration, rounded_bytes, show_duration};
+use super::duration::read_duration;
+use super::{ByteSize, duration_in_words, rounded_bytes, show_duration};
+use crate::config::error::{DurationError, SizeError};
+
+/// Why the value of the setting `key` is not a number of milliseconds or bytes.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuantityError {
+    #[error("{key}: {reason}")]
+    Duration { key: String, reason: DurationError },
+    #[error("{key}: {reason}")]
+    Size { key: String, reason: SizeError },
+    #[error("{key}: \"{text}\" is too large")]
+    TooLarge { key: String, text: String },
+}
 
 /// What a setting counts.
 #[derive(Clone, Copy, Debug)]
@@ -32,16 +45,22 @@ impl Unit {
     }
 
     /// The number that `text` stands for in the setting `key`.
-    pub fn read(self, key: &str, text: &str, mut note: impl FnMut(String)) -> Result<i64, String> {
+    pub fn read(self, key: &str, text: &str, mut note: impl FnMut(String)) -> Result<i64, QuantityError> {
         let number = match (text.parse::<i64>(), self) {
             // Kafka's values for "no limit" and "inherited".
             (Ok(special @ (..0 | i64::MAX)), _) => return Ok(special),
-            (Ok(number), _) => Ok(u128::from(number.unsigned_abs())),
-            (Err(_), Self::Millis) => parse_duration(text).map(|duration| duration.as_millis()),
-            (Err(_), Self::Bytes) => text.parse().map(|ByteSize(size)| size.into()),
+            (Ok(number), _) => u128::from(number.unsigned_abs()),
+            (Err(_), Self::Millis) => read_duration(text)
+                .map_err(|reason| QuantityError::Duration { key: key.to_owned(), reason })?
+                .as_millis(),
+            (Err(_), Self::Bytes) => {
+                let size =
+                    ByteSize::parse(text).map_err(|reason| QuantityError::Size { key: key.to_owned(), reason })?;
+                u128::from(size.0)
+            }
         };
-        let number = number.map_err(|reason| format!("{key}: {reason}"))?;
-        let number = i64::try_from(number).map_err(|_| format!("{key}: \"{text}\" is too large"))?;
+        let number = i64::try_from(number)
+            .map_err(|_| QuantityError::TooLarge { key: key.to_owned(), text: text.to_owned() })?;
 
         let meaning = match self {
             Self::Millis => duration_in_words(Duration::from_millis(number.unsigned_abs())),
@@ -53,7 +72,7 @@ impl Unit {
 }
 
 /// The value of one of Kafka's settings with its unit resolved.
-pub fn kafka_setting(key: &str, text: &str, note: impl FnMut(String)) -> Result<String, String> {
+pub fn kafka_setting(key: &str, text: &str, note: impl FnMut(String)) -> Result<String, QuantityError> {
     let Some(unit) = Unit::of_kafka(key) else { return Ok(text.to_owned()) };
     Ok(unit.read(key, text, note)?.to_string())
 }

@@ -73,7 +73,8 @@ fn a_whole_talk_in<O: OpeningFormat + Debug>(golden: &mut Golden) {
     pin::<O, _>(golden, "Verdict", &Verdict::Ok(()));
     pin::<O, _>(golden, "Verdict, a stranger", &Verdict::Err(PeerRejection::Stranger("not registered".to_owned())));
     pin::<O, _>(golden, "Verdict, an old copy", &Verdict::Err(PeerRejection::OldCopy("an old copy".to_owned())));
-    pin::<O, _>(golden, "Answer to another format", &Answer::<O>::Err("peer format 13 is not spoken here".to_owned()));
+    let rejection = FormatRejection("peer format 13 is not spoken here".to_owned());
+    pin::<O, _>(golden, "Answer to another format", &Answer::<O>::Err(rejection));
     pin::<O, _>(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &openings));
 }
 

@@ -3,7 +3,7 @@
 //! this parser can catch the typo.
 
 use super::values::{Scalar, Values};
-use crate::config::units::Unit;
+use crate::config::units::{QuantityError, Unit};
 
 /// How the text of a value is read.
 #[derive(Clone, Copy)]
@@ -44,6 +44,15 @@ const EXCHANGE: &[(&str, Kind)] = &[
     ("hash-property", Kind::Text),
 ];
 
+/// Why an argument is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ArgumentError {
+    #[error("{name} would have no effect; did you mean {meant}?")]
+    Misspelled { name: String, meant: &'static str },
+    #[error(transparent)]
+    Quantity(#[from] QuantityError),
+}
+
 /// What the arguments belong to.
 #[derive(Clone, Copy)]
 pub enum ArgumentsOf {
@@ -74,7 +83,7 @@ impl ArgumentsOf {
     }
 
     /// The values for a declaration. `note` gets what a number with a unit means, and warnings.
-    pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, String> {
+    pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, ArgumentError> {
         let known = self.known();
         let mut values = Values::new();
         for (name, text) in typed {
@@ -84,8 +93,8 @@ impl ArgumentsOf {
                 Some((_, Kind::Literal)) => literal(text),
                 None if matches!(self, Self::Binding) => literal(text),
                 None => {
-                    if let Some((meant, _)) = known.iter().find(|(known, _)| resembles(&name, known)) {
-                        return Err(format!("{name} would have no effect; did you mean {meant}?"));
+                    if let Some(&(meant, _)) = known.iter().find(|(known, _)| resembles(&name, known)) {
+                        return Err(ArgumentError::Misspelled { name, meant });
                     }
                     note(format!("warning: {name} has no effect in Flotilla"));
                     literal(text)

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use super::{Identity, Pem, Server, ca_warnings};
+use super::{Error, Identity, Pem, Server, ca_warnings};
 
 fn openssl(line: &str, input: &str) -> String {
     let mut openssl = Command::new("openssl");
@@ -28,8 +28,8 @@ fn parse(text: &str) -> Pem {
     Pem::parse("a.pem", text.as_bytes())
 }
 
-fn identity(text: &str) -> Result<Identity, String> {
-    Identity::new(parse(text), parse(text)).map_err(|error| error.to_string())
+fn identity(text: &str) -> Result<Identity, Error> {
+    Identity::new(parse(text), parse(text))
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_key_that_cannot_be_used_is_named_with_its_cause() {
         (with_certificate(&openssl("pkey -traditional -aes256 -passout pass:word", &other)), "is encrypted"),
         (certificate(), "contains no private key"),
     ] {
-        let said = identity(&text).err().unwrap();
+        let said = identity(&text).err().unwrap().to_string();
         assert!([cause, "a.pem", "`openssl "].iter().all(|part| said.contains(part)), "{said}");
     }
     assert!(ca_warnings(&parse(&of_p521)).concat().contains("certificate 1 of a.pem is ignored"));
