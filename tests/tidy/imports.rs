@@ -16,7 +16,7 @@ pub type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// The imports among `sources`, except those between a module and its own descendants.
 pub fn among<'a>(sources: &[&'a Source]) -> Imports<'a> {
-    let modules = Modules(sources.iter().map(|source| (source.module(), Module::read(source))).collect());
+    let modules = Modules::read(sources);
     let mut imports = Imports::new();
     for (from, module) in &modules.0 {
         for to in module.paths.iter().map(|path| modules.resolve(from, path)) {
@@ -29,11 +29,15 @@ pub fn among<'a>(sources: &[&'a Source]) -> Imports<'a> {
     imports
 }
 
-struct Modules<'a>(BTreeMap<Path, Module<'a>>);
+pub struct Modules<'a>(BTreeMap<Path, Module<'a>>);
 
-impl Modules<'_> {
+impl<'a> Modules<'a> {
+    pub fn read(sources: &[&'a Source]) -> Self {
+        Self(sources.iter().map(|source| (source.module(), Module::read(source))).collect())
+    }
+
     /// The module that defines what `path` names in the module `at`. A name of another crate stays with `at`.
-    fn resolve(&self, at: &[String], path: &[String]) -> Path {
+    pub fn resolve(&self, at: &[String], path: &[String]) -> Path {
         let Some((name, rest)) = path.split_first() else { return at.to_vec() };
         let child = [at, &path[..1]].concat();
         match name.as_str() {

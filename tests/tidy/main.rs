@@ -7,6 +7,7 @@ mod circles;
 mod doors;
 mod golden;
 mod imports;
+mod methods;
 mod parameters;
 mod seeds;
 mod spawns;
@@ -21,6 +22,7 @@ const LAWS: &[Law] = &[
     ("files are short and open with their purpose", budgets::files),
     ("comments end at 120 columns", budgets::comments),
     ("structs and errors are small", budgets::types),
+    ("types have few methods", methods::per_type),
     ("functions fit in the head", budgets::functions),
     ("parameters are not tuples", parameters::tuples),
     ("nothing is left for later", budgets::leftovers),

@@ -158,6 +158,10 @@ pub fn is_test_item(item: &syn::Item) -> bool {
         syn::Item::Use(item) => &item.attrs,
         _ => return false,
     };
+    has_cfg_test(attributes)
+}
+
+pub fn has_cfg_test(attributes: &[syn::Attribute]) -> bool {
     let mut conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
     conditions.any(|condition| condition.parse_args::<syn::Ident>().is_ok_and(|name| name == "test"))
 }
